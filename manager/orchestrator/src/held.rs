@@ -9,6 +9,7 @@ use types::deployment::Working;
 use types::rebalance::Rebalancing;
 use types::{Service, ServiceSpec, Task, TaskState, Version};
 
+use crate::revision::is_on_ingress;
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::{Slot, has_ended_badly, has_no_node};
@@ -25,7 +26,10 @@ pub(crate) fn working_side(
     // Tasks with the same version must have the same spec, but this one can have received a new secret.
     let routes = spec.routes();
     let same = tasks.iter().filter(|task| {
-        task.spec_version <= latest && task.spec == spec.task && task.routes == routes
+        task.spec_version <= latest
+            && task.spec == spec.task
+            && task.routes == routes
+            && (!spec.needs_ingress() || task.status.state == TaskState::New || is_on_ingress(task))
     });
     let spec_version = same.map(|task| task.spec_version).max().unwrap_or_else(|| {
         let used: BTreeSet<u64> = tasks.iter().map(|task| task.spec_version.index).collect();
@@ -120,10 +124,12 @@ impl<'v, 's> Views<'v, 's> {
         }
     }
 
-    /// Whether a task lacks a restart or a version of a secret.
+    /// Whether a task lacks a restart, a version of a secret or the ingress network.
     fn lags(self, task: &Task) -> bool {
         let is_behind = |view: &ServiceContext<'_>| task.spec.is_behind(&view.service.spec.task);
-        is_behind(self.held) || is_behind(self.deployed) && self.held.is_foreign(task)
+        self.held.revision.lacks_ingress(task)
+            || is_behind(self.held)
+            || is_behind(self.deployed) && self.held.is_foreign(task)
     }
 
     /// The slots whose lagging tasks are replaced now.

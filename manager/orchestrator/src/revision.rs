@@ -63,11 +63,24 @@ impl Revision {
     /// or it needs an attachment to the ingress network and has none. Other changes of ports in
     /// ingress mode do not affect tasks.
     fn has_other_ports(&self, task: &Task) -> bool {
-        let is_given = task.status.state > TaskState::New;
-        let is_current = task.spec_version == self.current;
-        is_given
-            && !is_current
-            && (task.host_ports != self.host_ports || self.is_published && !is_on_ingress(task))
+        self.has_earlier_ports(task) && task.host_ports != self.host_ports
+            || self.lacks_ingress(task)
+    }
+
+    fn has_earlier_ports(&self, task: &Task) -> bool {
+        task.status.state > TaskState::New && task.spec_version != self.current
+    }
+
+    /// True if the task is older than the first route or published port of its service.
+    pub(crate) fn lacks_ingress(&self, task: &Task) -> bool {
+        self.is_published && self.has_earlier_ports(task) && !is_on_ingress(task)
+    }
+
+    /// True if nothing else makes the task outdated.
+    pub(crate) fn only_lacks_ingress(&self, task: &Task) -> bool {
+        self.versions.get(&task.spec_version) == Some(&SpecDiff::Same)
+            && task.host_ports == self.host_ports
+            && self.lacks_ingress(task)
     }
 
     /// True if a task does not match the current spec.
@@ -109,7 +122,7 @@ pub fn is_up_to_date(state: &store::State, service: &Service, task: &Task) -> bo
 
 /// True if the task is attached to a network that is not part of its spec, which is the ingress
 /// network.
-fn is_on_ingress(task: &Task) -> bool {
+pub(crate) fn is_on_ingress(task: &Task) -> bool {
     let named = |attachment: &NetworkAttachment| {
         let mut networks = task.spec.networks.iter();
         networks.any(|requested| requested.target.id() == Some(attachment.network))

@@ -80,9 +80,11 @@ impl<'s> ServiceContext<'s> {
         self.revision.is_dirty(task, || self.node_of(task))
     }
 
-    /// True if the task is of another version, and does not only lack a restart or a new secret.
+    /// True if the task is of another version, and does not only lack a restart, a new secret or the ingress network.
     pub(crate) fn is_foreign(&self, task: &Task) -> bool {
-        self.is_dirty(task) && !task.spec.is_only_behind(&self.service.spec.task)
+        self.is_dirty(task)
+            && !task.spec.is_only_behind(&self.service.spec.task)
+            && !self.revision.only_lacks_ingress(task)
     }
 
     /// True if the task runs, and can continue to do so.

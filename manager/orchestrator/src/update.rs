@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::Action;
 use types::deployment::{Effect, Event, Outcome, Rollout, Working};
 use types::update::{FailureAction, UpdateState, UpdateStatus};
-use types::{Service, TaskState, Timestamp};
+use types::{Service, Task, TaskState, Timestamp};
 
 pub(crate) use self::failure::{ERROR_RATE_CAUSE, fail, fail_because, usable_previous};
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitored_at};
@@ -37,13 +37,44 @@ pub(crate) fn plan(
     let Some(begins) = next_slots(view, filled, running_since, plan) else {
         return;
     };
+    let postponed = postponed_stops(view, filled);
     for (key, slot) in filled {
         if begins.contains(key) {
             replace(view, *key, slot, plan);
-        } else {
+        } else if !postponed.contains(key) {
             supervise(view, *key, slot, true, plan);
         }
     }
+}
+
+/// The slots whose old task must not stop yet. When the order changes from start-first to stop-first, more slots can
+/// have a new task that is still starting than the new parallelism allows to be down.
+fn postponed_stops(
+    view: &ServiceContext<'_>,
+    filled: &BTreeMap<SlotKey, Slot<'_>>,
+) -> BTreeSet<SlotKey> {
+    if view.starts_new_first() || !view.revision.has_others() {
+        return BTreeSet::new();
+    }
+    let is_starting = |task: &Task| {
+        !view.is_dirty(task)
+            && task.desired_state == TaskState::Running
+            && view.can_continue(task)
+            && !view.runs(task)
+    };
+    let mut overlapping = vec![];
+    let mut down = 0;
+    for (key, slot) in filled {
+        if !slot.live().any(|task| view.runs(task)) {
+            down += usize::from(slot.tasks.iter().any(|task| view.is_dirty(task)));
+        } else if slot.live().any(is_starting)
+            && (slot.live()).all(|task| is_starting(task) || view.runs(task) && view.is_dirty(task))
+        {
+            overlapping.push(*key);
+        }
+    }
+    let room = view.parallelism().saturating_sub(down);
+    overlapping.into_iter().skip(room).collect()
 }
 
 /// The slots to update now. `None` if the update has just failed, which decides about the next tasks.

@@ -120,9 +120,14 @@ impl Service {
                     .any(|(other, _)| other == id)
             })
         });
+        // A first route or port replaces tasks, like a restart. During a deployment, both sides need it.
+        let is_version = match self.fallback() {
+            Some(_) => with_secrets.is_other_version(new),
+            None => with_secrets.needs_other_tasks(new),
+        };
         if new == old {
             Event::Same
-        } else if is_deployed_secret || with_secrets.needs_other_tasks(new) {
+        } else if is_deployed_secret || is_version {
             Event::Version
         } else if new.update_config != old.update_config
             || !update_labels(new).eq(update_labels(old))
@@ -138,10 +143,13 @@ impl ServiceSpec {
     /// Whether the tasks of this spec may have to be replaced for `new`.
     #[must_use]
     pub fn needs_other_tasks(&self, new: &Self) -> bool {
+        self.is_other_version(new) || new.needs_ingress() && !self.needs_ingress()
+    }
+
+    fn is_other_version(&self, new: &Self) -> bool {
         self.task != new.task
             || has_other_target(&self.routes(), &new.routes())
             || !host_ports(self).eq(host_ports(new))
-            || new.needs_ingress() && !self.needs_ingress()
     }
 
     /// Whether visitors get the same from both, so that a trial of one also speaks for the other.

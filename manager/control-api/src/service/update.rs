@@ -210,7 +210,8 @@ fn with_running_version(
         })
     };
     let mut service = stored.clone();
-    if stored.spec.needs_other_tasks(new) && proof.is_some_and(has_run) {
+    let ends_first_tasks = stored.fallback().is_none() && new.mode.replicas() == Some(0);
+    if (stored.spec.needs_other_tasks(new) || ends_first_tasks) && proof.is_some_and(has_run) {
         service.rollout = Some(Rollout {
             working: Working::Spec,
             ..rollout

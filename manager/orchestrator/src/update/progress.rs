@@ -41,6 +41,8 @@ pub(super) struct UpdateProgress<'s> {
     pub(super) overlaps: bool,
     /// True if a new task is not running yet.
     under_way: bool,
+    /// True if a new task waits for a node, or for the writer of its volume to stop.
+    is_pending: bool,
     /// True if a new task runs or has done its work.
     pub(super) is_up: bool,
     /// Time at which the last new task started running.
@@ -166,6 +168,7 @@ impl<'s> UpdateProgress<'s> {
                 new.arrival.is_none() && (is_made(view, task) || view.working != Working::Spec);
             // A task that finds no node only holds up the update if that has taken its slot away.
             if has_no_node(task) && !(is_awaited && replaces) {
+                self.is_pending |= is_awaited;
                 return;
             }
             self.busy += usize::from(replaces || new.arrival.is_some());
@@ -203,7 +206,9 @@ impl<'s> UpdateProgress<'s> {
 
     /// Time at which the update is complete, including monitoring. `None` while slots remain.
     pub(super) fn finished_at(&self, view: &ServiceContext<'_>) -> Option<Timestamp> {
-        if self.overlaps || self.under_way || !self.stale.is_empty() {
+        // At least one task of a new version is monitored, however long it waits.
+        let is_untried = self.is_pending && !self.is_up && view.working == Working::Previous;
+        if self.overlaps || self.under_way || is_untried || !self.stale.is_empty() {
             return None;
         }
         let config = view.update_config();

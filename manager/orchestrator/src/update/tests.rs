@@ -386,3 +386,48 @@ fn resumed_update_continues_when_its_failed_slot_has_been_monitored() {
     assert_eq!(fixture.lines(), [""; 0]);
     assert_eq!(fixture.now(11).lines(), ["4 shutdown", "create 2 ready"]);
 }
+
+#[test]
+fn change_to_stop_first_stops_old_tasks_with_its_parallelism() {
+    let starting = |number| [old(number), new(number).is(Starting)];
+    let tasks = [starting(1), starting(2)].into_iter().flatten();
+    let fixture = with(updating(2, |config| config.order = StopFirst), tasks);
+    assert_eq!(fixture.now(12).lines(), ["1 shutdown"]);
+}
+
+#[test]
+fn update_of_empty_slots_waits_for_its_first_task() {
+    let fixture = updating(1, |_| {}).service(|service| {
+        service.previous_spec = Some(service.spec.clone());
+    });
+    let mut fixture = with(fixture, [new(1).unassigned()]).now(30);
+    let task = Fixture::task_id(1);
+    let status = types::TaskStatus {
+        err: "volume data is in use".into(),
+        ..fixture.state.task(task).unwrap().status.clone()
+    };
+    fixture.apply(at(30), vec![store::Action::TaskStatus { task, status }]);
+    assert_eq!(fixture.lines(), [""; 0]);
+}
+
+#[test]
+fn first_published_port_reaches_the_tasks_of_a_paused_deployment() {
+    let ingress = types::Network {
+        id: types::NetworkId::from_number(1),
+        meta: types::Meta::default(),
+        spec: types::NetworkSpec {
+            ingress: true,
+            ..types::NetworkSpec::default()
+        },
+        subnets: vec![],
+    };
+    let mut fixture = Fixture::replicated(2, 2);
+    fixture.apply(at(0), vec![store::Action::Create(ingress.into())]);
+    let fixture = fixture.service(|service| {
+        service.spec.endpoint.ports = vec![types::network::PublishedPort::default()];
+        service.previous_spec = Some(service.spec.clone());
+        service.update_status = Some(begun(UpdateState::Paused));
+    });
+    let fixture = with(fixture, [slot(1).version(1), slot(2).version(1)]).now(30);
+    assert_eq!(fixture.lines(), ["1 shutdown", "create 1 ready"]);
+}

@@ -35,6 +35,8 @@ pub(super) struct Rules {
 struct Seen {
     /// The versions that had all visitors at some time.
     worked: BTreeSet<u64>,
+    /// The faulty versions that were rolled back, although they may have served for a moment.
+    rejected: BTreeSet<u64>,
     /// Whether any task served at the last look.
     is_up: bool,
     /// The versions that were in a trial.
@@ -303,7 +305,9 @@ impl Seen {
                 self.is_route_removed = false;
                 self.oldest_allowed = self.oldest_allowed.min(version(&new.spec.task));
                 if has_other_version {
-                    self.has_returned = version(&new.spec.task) < version(&old.spec.task);
+                    let deployed = version(&new.spec.task);
+                    self.has_returned =
+                        deployed < version(&old.spec.task) || self.worked.contains(&deployed);
                 }
             }
             Command::Route => {
@@ -349,7 +353,13 @@ impl Seen {
         let is_undone = std::mem::replace(&mut self.has_returned, true);
         let is_unproven = self.deployments.values().any(|it| *it == (target, false));
         let had_no_replicas = is_unproven && !new.spec.mode.is_global();
-        let has_no_choice = self.worked.iter().all(|it| *it == version(&old.spec.task));
+        let present = version(&old.spec.task);
+        let has_no_choice = self
+            .worked
+            .difference(&self.rejected)
+            .all(|it| *it == present);
+        self.rejected
+            .extend((!is_good(&old.spec.task)).then_some(present));
         let has_stopped_early =
             !self.is_up && !self.results.values().any(|it| *it == Outcome::Succeeded);
         ensure(

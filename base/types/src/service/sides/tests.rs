@@ -161,3 +161,12 @@ fn steps_that_are_added_to_a_paused_update_start_a_trial() {
     assert_eq!(tried.phase(), Phase::Trial);
     assert_eq!(tried.stable_spec(), &working().spec);
 }
+
+#[test]
+fn only_route_can_be_removed_and_added_during_a_deployment() {
+    let before = paused(|spec| image(spec, "v2"));
+    let without = write(&before, |spec| spec.set_routes(&[]));
+    let with = write(&without, |spec| label(spec, ROUTE, "c.example"));
+    assert_eq!(with.fallback().unwrap().routes(), with.spec.routes());
+    assert_eq!(with.phase(), Phase::Paused);
+}

@@ -100,6 +100,7 @@ impl<'v, 's> Views<'v, 's> {
     /// Keeps these slots running.
     pub(crate) fn keep(self, slots: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
         let refreshed = self.next_refreshed(slots, plan);
+        let postponed = update::postponed_stops(self.held, slots);
         for (key, slot) in slots {
             let view = self.of(slot);
             // The failed version gets no further start.
@@ -118,7 +119,7 @@ impl<'v, 's> Views<'v, 's> {
             };
             if refreshed.contains(key) || gives_way {
                 update::replace(view, *key, slot, plan);
-            } else {
+            } else if !postponed.contains(key) {
                 supervise(view, *key, slot, true, plan);
             }
         }

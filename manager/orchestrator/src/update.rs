@@ -49,7 +49,7 @@ pub(crate) fn plan(
 
 /// The slots whose old task must not stop yet. When the order changes from start-first to stop-first, more slots can
 /// have a new task that is still starting than the new parallelism allows to be down.
-fn postponed_stops(
+pub(crate) fn postponed_stops(
     view: &ServiceContext<'_>,
     filled: &BTreeMap<SlotKey, Slot<'_>>,
 ) -> BTreeSet<SlotKey> {
@@ -100,10 +100,15 @@ fn next_slots(
         if at <= view.now {
             complete(view, status, &progress, plan);
         } else {
-            note_takeover(view.service, &progress, plan);
+            if has_taken_over(view.service, &progress) {
+                note_takeover(view.service, plan);
+            }
             plan.wake(at);
         }
         return Some(BTreeSet::new());
+    }
+    if progress.failures == 0 && only_restarts_remain(view, filled) {
+        note_takeover(view.service, plan);
     }
     let room = view.parallelism().saturating_sub(progress.busy);
     if (room < progress.stale.len() || progress.is_retrying)
@@ -211,9 +216,9 @@ pub(crate) fn open(
 }
 
 /// Stores that the new version has all visitors, so that the next deployment does not return to the one before.
-fn note_takeover(service: &Service, progress: &UpdateProgress<'_>, plan: &mut ServicePlan<'_>) {
+fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
     let rollout = service.rollout();
-    if !rollout.has_taken_over && has_taken_over(service, progress) {
+    if !rollout.has_taken_over {
         plan.add(vec![Action::Rollout {
             service: service.id,
             version: service.meta.version,
@@ -223,6 +228,17 @@ fn note_takeover(service: &Service, progress: &UpdateProgress<'_>, plan: &mut Se
             },
         }]);
     }
+}
+
+/// Whether a new version has replaced all tasks of the old one, and some of its own await a restart or a new secret.
+fn only_restarts_remain(view: &ServiceContext<'_>, filled: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
+    let new = &view.service.spec.task;
+    let is_other_version =
+        |old: &types::ServiceSpec| !old.task.is_same_work(new) && !old.task.is_only_behind(new);
+    let tasks = || filled.values().flat_map(Slot::live);
+    view.service.fallback().is_some_and(is_other_version)
+        && !tasks().any(|task| view.is_foreign(task))
+        && tasks().any(|task| view.runs(task) && view.is_dirty(task))
 }
 
 fn has_taken_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {

@@ -47,14 +47,18 @@ impl State {
             service.rolled_back(working.clone(), now)
         } else {
             // A rollback that was undone says nothing against its version. The previous spec can have newer secrets.
-            let verdict = history.iter().rfind(|(entry, spec)| {
-                (spec.is_same_release(&earlier)
-                    || is_previous && spec.task.is_only_behind(&earlier.task))
-                    && (entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none())
+            let of_version = history.iter().filter(|(_, spec)| {
+                spec.is_same_release(&earlier)
+                    || is_previous && spec.task.is_only_behind(&earlier.task)
             });
+            let verdict = of_version.clone().rfind(|(entry, _)| {
+                entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none()
+            });
+            let latest = of_version.clone().next_back();
+            let was_given_up = latest.is_some_and(|(entry, _)| entry.outcome == Outcome::Failed);
             let is_untried = verdict.is_some_and(|(entry, _)| match entry.outcome {
                 Outcome::Succeeded => false,
-                Outcome::Unfinished => !is_previous,
+                Outcome::Unfinished => !is_previous || was_given_up,
                 Outcome::Failed => true,
             });
             let tried = is_untried.then(|| service.with_spec(earlier.clone()));

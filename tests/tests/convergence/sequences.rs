@@ -79,3 +79,35 @@ fn no_sequence_of_commands_takes_down_the_version_that_works() {
     eprintln!("{} sequences", reports.len());
     assert_eq!(reports.iter().flatten().count(), 0, "sequences break rules");
 }
+
+#[test]
+fn rare_sequences_of_longer_runs_keep_the_rules() {
+    use command::Command::{
+        Deploy, DeployAgain, Drain, Force, Rollback, RollbackTo, Settings, StackRollback, Steps,
+        Update, Wait,
+    };
+    use command::Kind::{Crashes, CrashesLate, NeverListens, OtherPort, Slow};
+    use command::Target::{Database, Web};
+    use types::update::{FailureAction, UpdateOrder::StartFirst};
+
+    #[rustfmt::skip]
+    let sequences: [&[Command]; 5] = [
+        // A trial begins during a rollback with another order.
+        &[Steps("100%:6s"), DeployAgain, Update(Web, Slow), Wait(2500), Force(Web), Wait(8000), Deploy(Web, Crashes),
+            Settings(StartFirst, 2, FailureAction::Rollback), Wait(0), Command::UpdateWithoutRoute(CrashesLate)],
+        // The next deployment of a stack tries a failed one again.
+        &[DeployAgain, Update(Web, OtherPort), Wait(8000), Deploy(Database, Crashes), Wait(20000),
+            Update(Web, CrashesLate), DeployAgain, Wait(4000), StackRollback],
+        // A version has all slots, but has not restarted with its database yet.
+        &[DeployAgain, Wait(8000), Deploy(Web, OtherPort), Wait(2500), Force(Database), Wait(2500),
+            Update(Web, CrashesLate)],
+        &[Settings(StartFirst, 2, FailureAction::Pause), DeployAgain, Wait(8000), Update(Web, Slow), Wait(2500), Drain(1),
+            Update(Database, CrashesLate), Wait(8000), Update(Web, Crashes)],
+        // The only trial of a version that ended was that of a rollback.
+        &[Steps("0%,100%"), DeployAgain, Update(Web, Slow), Update(Web, NeverListens), DeployAgain,
+            RollbackTo(Web, 2), StackRollback, Wait(1000), Rollback(Web)],
+    ];
+    for commands in sequences {
+        assert_eq!(run(commands), Ok(()), "{commands:?}");
+    }
+}

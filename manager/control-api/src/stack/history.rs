@@ -110,9 +110,10 @@ fn present(state: &State, next: &State, name: &str) -> Entry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
     let results = of_stack(state, name).filter_map(|service| {
+        // A failure stays one, even if the change tries the service again.
         let entries = match next.service(service.id) {
-            Some(changed) => history::of_service(next, changed),
-            None => history::of_service(state, service),
+            Some(changed) if !service.is_paused() => history::of_service(next, changed),
+            _ => history::of_service(state, service),
         };
         let entry = entries.into_iter().rfind(|entry| {
             entry.deployment.number <= service.present_deployment().number

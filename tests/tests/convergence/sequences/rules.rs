@@ -9,6 +9,7 @@ use manager::control_api::ControlApi;
 use store::State;
 use swarm_tests::scenario::{Behavior, World};
 use types::deployment::{DeploymentView, Outcome};
+use types::trial::TrialState;
 use types::update::{FailureAction, UpdateState};
 use types::{Service, ServiceId, ServiceSpec, TaskSpec};
 
@@ -33,7 +34,7 @@ pub(super) struct Rules {
 /// The observations of one service.
 #[derive(Default)]
 struct Seen {
-    /// The versions that had all visitors at some time.
+    /// The versions that had all visitors at some time, before two further ones were deployed.
     worked: BTreeSet<u64>,
     /// The faulty versions that were rolled back, although they may have served for a moment.
     rejected: BTreeSet<u64>,
@@ -41,7 +42,9 @@ struct Seen {
     is_up: bool,
     /// The versions that were in a trial.
     tried: BTreeSet<u64>,
-    /// The slots that have served.
+    /// The versions that have passed one.
+    passed: BTreeSet<u64>,
+    /// The slots that have served since they were added, or since their node has returned.
     served: BTreeSet<visitors::SlotName>,
     /// The good version that has all visitors, until a rollback.
     oldest_allowed: u64,
@@ -163,6 +166,11 @@ impl Rules {
             || format!("{command:?}"),
         )?;
         self.has_relabeled |= matches!(command, Command::NodeLabel(_));
+        let present = before
+            .stack_by_name(STACK)
+            .and_then(|it| it.deployment.as_ref());
+        let returns_to_success = present.is_some_and(|it| it.restores.is_none())
+            && (self.stack_results.values()).any(|it| *it == Outcome::Succeeded);
         for service in state
             .services()
             .filter(|service| target_of(service).is_some())
@@ -172,6 +180,9 @@ impl Rules {
                 .service(service.id)
                 .filter(|old| old.meta.version != service.meta.version)
             {
+                if matches!(command, Command::StackRollback) && returns_to_success {
+                    seen.check_rollback(old, service)?;
+                }
                 seen.note(command, old, service)?;
             }
             seen.note_deployment(service);
@@ -290,11 +301,6 @@ impl Seen {
                 if target_of(new) != Some(target) => {}
             Command::Rollback(_) => self.check_rollback(old, new)?,
             Command::RollbackTo(..) | Command::StackRollback | Command::UpdateBack(..) => {
-                if matches!(command, Command::StackRollback)
-                    && self.results.get(&1) == Some(&Outcome::Succeeded)
-                {
-                    self.check_rollback(old, new)?;
-                }
                 // These name all of their settings.
                 self.is_route_removed = false;
                 self.oldest_secret = 0;
@@ -325,6 +331,7 @@ impl Seen {
         if old.spec.task != new.spec.task && new.spec.mode.replicas() == Some(0) {
             // Without tasks, there is no version to keep.
             self.worked.clear();
+            self.tried.clear();
             self.deployments
                 .values_mut()
                 .for_each(|(_, has_tasks)| *has_tasks = false);
@@ -360,6 +367,9 @@ impl Seen {
             .all(|it| *it == present);
         self.rejected
             .extend((!is_good(&old.spec.task)).then_some(present));
+        // It only undoes a change of placement that came after the trial.
+        let keeps_passed = target == present && self.passed.contains(&target);
+        let has_worked = has_worked || keeps_passed;
         let has_stopped_early =
             !self.is_up && !self.results.values().any(|it| *it == Outcome::Succeeded);
         ensure(
@@ -464,8 +474,16 @@ impl Seen {
             || format!("from {} to {oldest}", self.oldest_allowed),
         )?;
         self.served.extend(&visitors.slots);
+        self.served.retain(|slot| visitors.filled.contains(slot));
+        if service
+            .trial
+            .is_some_and(|it| it.state == TrialState::Passed)
+        {
+            self.passed.insert(version(&service.spec.task));
+        }
         self.is_up = !visitors.slots.is_empty();
-        if visitors.versions.len() == 1 {
+        let mut sides = service.previous_spec.iter().chain([&service.spec]);
+        if visitors.versions.len() == 1 && sides.any(|side| version(&side.task) == oldest) {
             self.worked.insert(oldest);
         }
         if visitors.sole == Some(version(&service.spec.task))

@@ -120,9 +120,14 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
         .unwrap();
     assert_eq!(level(&fixture), RELEASE_LEVEL);
     update(&fixture, "web", new_image).await.unwrap();
-    let error = update(&fixture, "web", |spec| publish(spec, PublishMode::Ingress))
-        .await
-        .unwrap_err();
+    let with_version = |spec: &mut ServiceSpec| {
+        Arc::make_mut(&mut spec.task)
+            .container
+            .env
+            .push("V=3".into());
+        publish(spec, PublishMode::Ingress);
+    };
+    let error = update(&fixture, "web", with_version).await.unwrap_err();
     assert!(error.to_string().contains("target port 80"), "{error}");
 }
 

@@ -21,6 +21,8 @@ pub(super) struct Visitors {
     pub(super) versions: BTreeSet<u64>,
     /// The slots of these tasks.
     pub(super) slots: BTreeSet<SlotName>,
+    /// The slots with a task that runs or shall run.
+    pub(super) filled: BTreeSet<SlotName>,
     /// The version of all tasks that can get requests, now or when they have started.
     pub(super) sole: Option<u64>,
     /// Whether all of these run.
@@ -59,6 +61,7 @@ impl Visitors {
             _ => true,
         };
         let mut visitors = Self {
+            filled: tasks().map(|task| slot(task)).collect(),
             lacks_candidates: service.candidate_share() == Some(100) && !has_candidates,
             is_settled: true,
             ..Self::default()

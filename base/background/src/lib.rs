@@ -3,8 +3,10 @@
 //! A [`TaskGroup`] owns the tasks that a component needs. [`joined`] passes panics on to the owner
 //! of a `JoinSet`, and [`caught`] is for owners that continue.
 
+mod dial;
 mod task_group;
 mod work;
 
+pub use dial::{dial, dial_host};
 pub use task_group::TaskGroup;
 pub use work::{blocking, caught, joined, on_thread};

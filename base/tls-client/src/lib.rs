@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::sign::SingleCertAndKey;
 
-pub use self::pem::{PemFile, PemFileError, client_certificate};
+pub use self::pem::{PemFile, PemFileError, certified_key, client_certificate};
 pub use self::trust::TrustedCertificates;
 
 use self::trust::Verifier;

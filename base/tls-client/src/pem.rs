@@ -61,11 +61,24 @@ impl PemFile {
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemFileError> {
         let certificates: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&self.content).collect();
-        let certificates = certificates.map_err(|error| self.invalid(&error))?;
+        let certificates = certificates.map_err(|error| self.unreadable(&error))?;
         if certificates.is_empty() {
             return Err(self.invalid(&"the file contains no certificate in PEM format"));
         }
         Ok(certificates)
+    }
+
+    /// The messages of the parser have bytes of the file, which can be those of a key.
+    fn unreadable(&self, error: &Error) -> PemFileError {
+        let has = |text: &[u8]| self.content.windows(text.len()).any(|part| part == text);
+        self.invalid(&match error {
+            _ if has(b"Proc-Type: 4,ENCRYPTED") || has(b"BEGIN ENCRYPTED PRIVATE KEY") => {
+                "the file contains no unencrypted key: remove the passphrase with `openssl pkey -in FILE`"
+            }
+            Error::NoItemsFound => "the file contains no unencrypted key in PEM format",
+            Error::MissingSectionEnd { .. } => "the file is incomplete: a line with -----END is missing",
+            _ => "the text between -----BEGIN and -----END is damaged",
+        })
     }
 
     fn invalid(&self, error: &dyn std::fmt::Display) -> PemFileError {
@@ -76,8 +89,9 @@ impl PemFile {
     }
 }
 
-/// Starts a line at the beginning of each certificate and key. Editors on Windows write a byte
-/// order mark before the first one, and `cat` joins files that do not end with a line break.
+/// Starts a line at the beginning of each certificate and key, and removes the indentation of all lines. Editors
+/// on Windows write a byte order mark before the first one, `cat` joins files that do not end with a line break,
+/// and texts from YAML files are indented.
 fn on_own_lines(content: &[u8]) -> Vec<u8> {
     // Growing would leave copies of keys behind.
     let mut lines = Vec::with_capacity(content.len() + content.len() / 10);
@@ -85,31 +99,44 @@ fn on_own_lines(content: &[u8]) -> Vec<u8> {
         if content[at..].starts_with(b"-----BEGIN ") {
             lines.push(b'\n');
         }
-        lines.push(*byte);
+        let begins_line = lines.last().is_none_or(|last| b"\r\n".contains(last));
+        if !(begins_line && b" \t".contains(byte)) {
+            lines.push(*byte);
+        }
     }
     lines
 }
 
-/// Combines the certificate of a client, followed by those of intermediate CAs, with its key.
+/// Combines a key with its certificate and those of intermediate CAs, which can have any order.
+pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedKey, PemFileError> {
+    let mut chain = certificates.certificates()?;
+    let der =
+        PrivateKeyDer::from_pem_slice(&key.content).map_err(|error| key.unreadable(&error))?;
+    let private = default_provider().key_provider.load_private_key(der).map_err(|_| {
+        key.invalid(&"the key is damaged, or has another type than RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519")
+    })?;
+    // rustls only compares keys with certificates of version 3. `openssl x509 -req` writes version
+    // 1 by default.
+    let public = private.public_key();
+    let has_key = |der: &CertificateDer<'_>| {
+        parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
+            public
+                .as_ref()
+                .is_none_or(|public| public.as_ref() == certificate.public_key().raw)
+        })
+    };
+    let Some(leaf) = chain.iter().position(has_key) else {
+        let reason = format!("it does not belong to the key in {}", key.path.display());
+        return Err(certificates.invalid(&reason));
+    };
+    chain[..=leaf].rotate_right(1);
+    Ok(CertifiedKey::new(chain, private))
+}
+
+/// Like [`certified_key`], for the configuration of a client.
 pub fn client_certificate(
     certificates: &PemFile,
     key: &PemFile,
 ) -> Result<Arc<SingleCertAndKey>, PemFileError> {
-    let chain = certificates.certificates()?;
-    let der = PrivateKeyDer::from_pem_slice(&key.content).map_err(|error| match error {
-        Error::NoItemsFound => key.invalid(&"the file contains no unencrypted key in PEM format"),
-        error => key.invalid(&error),
-    })?;
-    let private = default_provider().key_provider.load_private_key(der);
-    let private = private.map_err(|error| key.invalid(&error))?;
-    // rustls only compares keys with certificates of version 3. `openssl x509 -req` writes version
-    // 1 by default.
-    let (_, certificate) =
-        parse_x509_certificate(&chain[0]).map_err(|error| certificates.invalid(&error))?;
-    let public = private.public_key();
-    if public.is_some_and(|public| public.as_ref() != certificate.public_key().raw) {
-        let reason = format!("it does not belong to the key in {}", key.path.display());
-        return Err(certificates.invalid(&reason));
-    }
-    Ok(Arc::new(CertifiedKey::new(chain, private).into()))
+    Ok(Arc::new(certified_key(certificates, key)?.into()))
 }

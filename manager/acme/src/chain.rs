@@ -11,7 +11,7 @@ use crate::Error;
 /// Maximum size of a chain with its key. Every handshake sends the chain.
 const BYTES_MAX: usize = 32 << 10;
 
-/// The first certificate of a chain.
+/// The certificate of the host in a chain.
 #[derive(Debug)]
 pub struct Chain {
     pub not_before: Timestamp,
@@ -20,7 +20,7 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Fails unless the first certificate is for this host, and belongs to the key.
+    /// Fails unless the certificate that belongs to the key is for this host.
     pub fn check(pem: &[u8], host: &str) -> Result<Self, Error> {
         if pem.len() > BYTES_MAX {
             return Err(Error::Invalid(format!(
@@ -28,9 +28,11 @@ impl Chain {
             )));
         }
         let file = PemFile::new("the same file", pem);
-        tls_client::client_certificate(&file, &file)
-            .map_err(|error| Error::Invalid(error.reason))?;
-        let leaf = file.certificates().map_err(Error::invalid)?.swap_remove(0);
+        let key = tls_client::certified_key(&file, &file);
+        let leaf = key
+            .map_err(|error| Error::Invalid(error.reason))?
+            .cert
+            .swap_remove(0);
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(Error::invalid)?;
         let extension = parsed.subject_alternative_name().map_err(Error::invalid)?;
         let names = extension
@@ -62,6 +64,12 @@ impl Chain {
             not_after,
             leaf,
         })
+    }
+
+    /// Whether clients accept its dates at this time.
+    #[must_use]
+    pub fn is_valid_at(&self, time: Timestamp) -> bool {
+        (self.not_before..=self.not_after).contains(&time)
     }
 }
 

@@ -13,7 +13,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use tls_client::{PemFile, PemFileError, TrustedCertificates};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio_rustls::TlsConnector;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,8 +61,7 @@ impl Internet for HostInternet {
             .to_owned();
         let is_plain = url.scheme_str() == Some("http");
         let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let stream = TcpStream::connect((host.as_str(), port)).await?;
-        stream.set_nodelay(true)?;
+        let stream = background::dial_host(&host, port).await?;
         if is_plain {
             return exchange(Box::new(stream), request).await;
         }

@@ -177,8 +177,13 @@ impl<'a> Job<'a> {
     fn record_failure(&mut self, error: &Error) {
         let (text, now) = (failure::chain(error), self.now());
         tracing::warn!(host = self.certificate.host, error = ?text, "failed to order a certificate");
-        let failures = &mut self.certificate.failures;
-        schedule::record_failure(failures, text, self.authority.retry_after(), now);
+        schedule::record_failure(
+            &mut self.certificate,
+            text,
+            self.authority.retry_after(),
+            now,
+        );
+        let failures = &self.certificate.failures;
         if !matches!(error, Error::Unavailable(_))
             || failures.count.is_multiple_of(FAILURES_PER_ORDER)
         {

@@ -39,11 +39,18 @@ pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
 }
 
 pub(crate) fn record_failure(
-    failures: &mut Failures,
+    certificate: &mut Certificate,
     error: String,
     retry_after: Timestamp,
     now: Timestamp,
 ) {
+    // A private authority can issue certificates for a day, which would expire between two attempts.
+    let lifetime = certificate
+        .issued
+        .as_ref()
+        .map(|issued| issued.not_after.since(issued.not_before));
+    let later = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
+    let failures = &mut certificate.failures;
     if failures.count == 0 {
         failures.first_at = now;
     }
@@ -56,8 +63,8 @@ pub(crate) fn record_failure(
         1 => Duration::from_mins(1),
         2 => Duration::from_mins(5),
         3 => Duration::from_mins(15),
-        4 => HOUR,
-        _ if now.since(failures.first_at) < 7 * DAY => 6 * HOUR,
+        4 => later.min(HOUR),
+        _ if now.since(failures.first_at) < 7 * DAY => later,
         _ => DAY,
     };
     (failures.error, failures.retry_after) = (error, retry_after);

@@ -277,6 +277,18 @@ fn own_certificate_needs_its_key_and_the_host() {
     let saved_on_windows = format!("\u{feff}{}{chain}", key.trim()).replace('\n', "\r\n");
     for (pem, host, problem) in [
         (saved_on_windows, HOST, None),
+        ((chain.clone() + &key).replace('\n', "\n  \t"), HOST, None),
+        (new().cert.pem() + &chain + &key, HOST, None),
+        (
+            chain.clone() + &key[..100],
+            HOST,
+            Some("-----END is missing"),
+        ),
+        (
+            chain.clone() + &key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1),
+            HOST,
+            Some("remove the passphrase"),
+        ),
         (chain.clone() + &key, "*.example.com", None),
         (
             chain.clone() + &key,

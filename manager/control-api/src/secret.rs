@@ -62,7 +62,13 @@ impl ControlApi {
                 None => false,
             };
             if !is_newest {
-                crate::route::check::new_content(&self.state(), id, &plain, None)?;
+                crate::route::check::new_content(
+                    &self.state(),
+                    id,
+                    &plain,
+                    None,
+                    self.system.now(),
+                )?;
                 new_version = Some(vault.encode(id, read.newest() + 1, &plain)?);
             }
         }

@@ -1,25 +1,18 @@
 //! Connections: name resolution, proxies, TLS, and plain HTTP where it is allowed.
 
 use std::collections::HashSet;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::failure::{Failure, Kind};
 use super::proxy::{Protocol, Proxies, Proxy, contains};
 use super::tls::Tls;
 use super::url::Origin;
-
-/// Delay before the next address is tried too. Hosts often have an unreachable IPv6 address.
-const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
 /// How far away a server is. A server must not refer the client to one that is closer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -247,12 +240,14 @@ impl Connector {
         to: &Origin,
     ) -> Result<(Box<dyn Io>, Option<Proxy>), Failure> {
         let proxy = match route {
-            Route::Direct(ips) => return Ok((Box::new(dial(ips, to.port).await?), None)),
+            Route::Direct(ips) => {
+                return Ok((Box::new(background::dial(ips, to.port).await?), None));
+            }
             Route::Proxy(proxy) => proxy,
         };
         let failed = |failure: Failure| failure.of_proxy(&proxy.origin);
         let ips = resolve(&proxy.origin.host).await.map_err(failed)?;
-        let stream = dial(&ips, proxy.origin.port).await;
+        let stream = background::dial(&ips, proxy.origin.port).await;
         let mut stream: Box<dyn Io> = Box::new(stream.map_err(|e| failed(e.into()))?);
         match proxy.protocol {
             Protocol::Http => Ok((stream, Some(proxy.clone()))),
@@ -276,30 +271,6 @@ async fn resolve(host: &str) -> Result<Vec<IpAddr>, Failure> {
     let found = tokio::net::lookup_host((host, 0)).await;
     let found = found.map_err(|e| Failure::temporary(format!("cannot resolve {host}: {e}")))?;
     Ok(found.map(|address| address.ip()).collect())
-}
-
-/// Connects to the first address that accepts.
-async fn dial(ips: &[IpAddr], port: u16) -> io::Result<TcpStream> {
-    let mut next = ips.iter();
-    let mut attempts = FuturesUnordered::new();
-    let mut error = io::Error::other("the host has no address");
-    loop {
-        match next.next() {
-            Some(ip) => attempts.push(TcpStream::connect((*ip, port))),
-            None if attempts.is_empty() => return Err(error),
-            None => {}
-        }
-        tokio::select! {
-            Some(result) = attempts.next() => match result {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    return Ok(stream);
-                }
-                Err(failed) => error = failed,
-            },
-            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if next.len() > 0 => {}
-        }
-    }
 }
 
 async fn encrypt(

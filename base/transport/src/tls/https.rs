@@ -38,7 +38,7 @@ impl Tls {
             addr: addr(),
             source,
         };
-        let stream = TcpStream::connect((host, port)).await.map_err(connect)?;
+        let stream = background::dial_host(host, port).await.map_err(connect)?;
         socket::tune(&stream).map_err(connect)?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream);
         connected.await.map_err(|source| Error::Handshake {

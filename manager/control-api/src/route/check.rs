@@ -1,5 +1,7 @@
 //! Checks routes, their own certificates, and the settings of the cluster for them.
 
+use std::time::Duration;
+
 use acme::Chain;
 use seal::StoreKey;
 use store::State;
@@ -7,12 +9,14 @@ use types::network::PORTS_DYNAMIC;
 use types::route::{Route, RouteSettings, Tls};
 use types::secret::ContentId;
 use types::stack::STACK_LABEL;
-use types::{Service, ServiceSpec};
+use types::{Service, ServiceSpec, Timestamp};
 
 use crate::Invalid;
 
 pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the terms of one with `swarmctl update --acme letsencrypt`";
 const LIST_MAX: usize = 100;
+/// A new certificate can begin this much later than the clock of the manager.
+const CLOCK_SKEW_MAX: Duration = Duration::from_mins(5);
 
 /// The problem with the routes of a new or changed service. The store finds conflicts with others.
 pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service) -> Option<String> {
@@ -71,26 +75,41 @@ pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, S
         .map_err(|error| format!("secret {name}: {error}"))
 }
 
-/// Checks new content of a secret against the routes that use it, except those that this stack deploys with it.
+/// Checks new content of a secret against the routes that use it. Those that this stack deploys with it can still
+/// change their hosts.
 pub(crate) fn new_content(
     state: &State,
     id: ContentId,
     pem: &[u8],
     stack: Option<&String>,
+    now: Timestamp,
 ) -> Result<(), Invalid> {
     for (route, service) in state.routes_with(id) {
-        if (stack.is_none() || service.spec.labels.get(STACK_LABEL) != stack)
-            && let Err(error) = Chain::check(pem, &route.host)
-        {
-            return Err(Invalid::new(
-                "Data",
-                format!(
-                    "route {} of service {} cannot use it: {error}",
-                    route.name(),
-                    service.spec.name
-                ),
-            ));
-        }
+        let is_stored_valid = || {
+            own_chain(state, route)
+                .is_ok_and(|stored| stored.is_some_and(|stored| stored.is_valid_at(now)))
+        };
+        let problem = match Chain::check(pem, &route.host) {
+            Ok(chain)
+                if chain.is_valid_at(now)
+                    || chain.is_valid_at(now.plus(CLOCK_SKEW_MAX))
+                    || !is_stored_valid() =>
+            {
+                continue;
+            }
+            Ok(chain) => format!(
+                "the certificate is only valid from {} to {}, and the present one is still valid",
+                chain.not_before, chain.not_after
+            ),
+            Err(_) if stack.is_some() && service.spec.labels.get(STACK_LABEL) == stack => continue,
+            Err(error) => error.to_string(),
+        };
+        let name = &service.spec.name;
+        let problem = format!(
+            "route {} of service {name} cannot use it: {problem}",
+            route.name()
+        );
+        return Err(Invalid::new("Data", problem));
     }
     Ok(())
 }

@@ -35,7 +35,13 @@ impl Draft<'_> {
             changed.spec.labels.clone_from(&spec.labels);
             let mut version = stored.newest();
             if let Some(plain) = plain {
-                crate::route::check::new_content(&draft.state, id, plain, Some(&draft.stack))?;
+                crate::route::check::new_content(
+                    &draft.state,
+                    id,
+                    plain,
+                    Some(&draft.stack),
+                    draft.now,
+                )?;
                 // Routes always use the newest version.
                 let reusable = draft.state.routes_with(id).next().map_or(usize::MAX, |_| 1);
                 let mut known = None;

@@ -1,0 +1,45 @@
+//! Connects to hosts with several addresses, of which some may never answer (RFC 8305).
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::net::{TcpStream, lookup_host};
+
+/// Delay before the next address is tried too. Hosts often have an unreachable IPv6 address.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
+
+/// Resolves a host, and connects to the first of its addresses that accepts.
+pub async fn dial_host(host: &str, port: u16) -> io::Result<TcpStream> {
+    dial_all(lookup_host((host, port)).await?.collect()).await
+}
+
+/// Connects to the first address that accepts.
+pub async fn dial(ips: &[IpAddr], port: u16) -> io::Result<TcpStream> {
+    dial_all(ips.iter().map(|ip| (*ip, port).into()).collect()).await
+}
+
+async fn dial_all(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut next = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut error = io::Error::other("the host has no address");
+    loop {
+        match next.next() {
+            Some(address) => attempts.push(TcpStream::connect(address)),
+            None if attempts.is_empty() => return Err(error),
+            None => {}
+        }
+        tokio::select! {
+            Some(result) = attempts.next() => match result {
+                Ok(stream) => {
+                    stream.set_nodelay(true)?;
+                    return Ok(stream);
+                }
+                Err(failed) => error = failed,
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if next.len() > 0 => {}
+        }
+    }
+}

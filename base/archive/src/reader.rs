@@ -4,6 +4,7 @@
 //! and extended headers into memory at any size that the archive claims, and splits extended
 //! attributes at line breaks, which breaks binary ones such as `security.capability`.
 
+mod acl;
 mod end;
 mod entry;
 mod fields;
@@ -50,6 +51,7 @@ pub struct TarReader<R> {
     has_end_marker: bool,
     /// The user and the group of all entries, instead of their own.
     owner: Option<(u32, u32)>,
+    reads_acls: bool,
 }
 
 impl<R: Read> TarReader<R> {
@@ -67,7 +69,15 @@ impl<R: Read> TarReader<R> {
             ended: false,
             has_end_marker: false,
             owner: None,
+            reads_acls: false,
         }
+    }
+
+    /// Returns the access control lists of `tar --acls` as attributes.
+    #[must_use]
+    pub fn with_acls(mut self) -> Self {
+        self.reads_acls = true;
+        self
     }
 
     /// Accepts holes of any size, for a caller that skips them.
@@ -189,7 +199,7 @@ impl<R: Read> TarReader<R> {
         Ok(Some(header))
     }
 
-    fn entry(&mut self, header: &tar::Header, pending: Pending) -> Result<Entry, Error> {
+    fn entry(&mut self, header: &tar::Header, mut pending: Pending) -> Result<Entry, Error> {
         let sparse_name = pending.records.get(&b"GNU.sparse.name"[..]);
         let path = match sparse_name.or(pending.path.as_ref()) {
             Some(path) => path.clone(),
@@ -216,6 +226,11 @@ impl<R: Read> TarReader<R> {
         } else {
             // Other kinds have no content, whatever their size field contains (as in Go's reader).
             self.expect_data(0);
+        }
+        if self.reads_acls {
+            pending
+                .convert_acls()
+                .map_err(|reason| self.bad_entry(&path, &reason))?;
         }
         let old = header.as_old();
         Ok(Entry {

@@ -23,8 +23,12 @@ pub fn opaque_attribute() -> &'static str {
 
 /// Whether an attribute belongs to the file. Labels of a security policy belong to the node.
 pub(crate) fn is_of_file(name: &[u8]) -> bool {
-    let prefixes: [&[u8]; 3] = [b"user.", b"trusted.", b"system.posix_acl_"];
-    name == b"security.capability" || prefixes.iter().any(|prefix| name.starts_with(prefix))
+    let kept: [&[u8]; 4] = [b"user.", b"trusted.", b"system.posix_acl_", b"security."];
+    let labels: [&[u8]; 4] = [b"selinux", b"apparmor", b"ima", b"evm"];
+    let is_label = name
+        .strip_prefix(b"security.")
+        .is_some_and(|rest| labels.contains(&rest) || rest.starts_with(b"SMACK64"));
+    !is_label && kept.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The names of all attributes of a file.

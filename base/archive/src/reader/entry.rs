@@ -50,6 +50,21 @@ impl Pending {
         self.path.is_none() && self.link.is_none() && self.records.is_empty()
     }
 
+    /// Adds an attribute for each access control list that the archive only has as a text.
+    pub(super) fn convert_acls(&mut self) -> Result<(), String> {
+        for (record, name) in super::acl::RECORDS {
+            let key = [b"SCHILY.xattr.", name].concat();
+            if let Some(text) = self.records.get(record)
+                && !self.records.contains_key(&key)
+            {
+                let value = super::acl::attribute(text)?;
+                self.records
+                    .extend((!value.is_empty()).then_some((key, value)));
+            }
+        }
+        Ok(())
+    }
+
     /// Extended attributes in the formats of Docker, GNU tar and star.
     pub(super) fn xattrs(self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.records

@@ -1,0 +1,109 @@
+//! Converts access control lists from the text that `tar --acls` writes to the attributes in which Linux keeps them.
+//!
+//! The text has entries such as `user:33:rwx`. star and bsdtar add the ID after a name: `user:www-data:rwx:33`.
+
+/// The records of an extended header, and the attributes for them.
+pub(super) const RECORDS: [(&[u8], &[u8]); 2] = [
+    (b"SCHILY.acl.access", b"system.posix_acl_access"),
+    (b"SCHILY.acl.default", b"system.posix_acl_default"),
+];
+
+const VERSION: u32 = 2;
+/// The ID in entries for the owner, the group, the mask and others.
+const NO_ID: u32 = u32::MAX;
+
+/// The value of the attribute, which is empty for an empty list. The error is the reason, after the name of a file.
+pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
+    let text = String::from_utf8_lossy(text);
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    let texts = lines.flat_map(|line| line.split(',')).map(str::trim);
+    let entries = texts.filter(|text| !text.is_empty()).map(entry);
+    let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
+    if entries.is_empty() {
+        return Ok(vec![]);
+    }
+    // The kernel requires the order of tags and IDs.
+    entries.sort_unstable();
+    let mut value = VERSION.to_le_bytes().to_vec();
+    for (tag, id, permissions) in entries {
+        value.extend(tag.to_le_bytes());
+        value.extend(permissions.to_le_bytes());
+        value.extend(id.to_le_bytes());
+    }
+    Ok(value)
+}
+
+/// The tag, the ID and the permissions.
+fn entry(text: &str) -> Result<(u16, u32, u16), String> {
+    let invalid = || format!("has the invalid entry {text:?} in its access control list");
+    let fields: Vec<&str> = text.splitn(4, ':').collect();
+    let (kind, name, letters, id) = match fields[..] {
+        [kind, letters] => (kind, "", letters, ""),
+        [kind, name, letters] => (kind, name, letters, name),
+        [kind, name, letters, id] => (kind, name, letters, id),
+        _ => return Err(invalid()),
+    };
+    let tag = match (kind, name) {
+        ("user", "") => 0x01,
+        ("user", _) => 0x02,
+        ("group", "") => 0x04,
+        ("group", _) => 0x08,
+        ("mask", "") => 0x10,
+        ("other", "") => 0x20,
+        _ => return Err(invalid()),
+    };
+    // A name can stand for another ID here than on the machine that has written the archive.
+    let id = if name.is_empty() {
+        Ok(NO_ID)
+    } else {
+        id.parse()
+    };
+    let id = id.map_err(|_| {
+        format!(
+            "has an access control list that names {name:?} without its ID: create the archive with \
+             `tar --xattrs --xattrs-include='*'`"
+        )
+    })?;
+    let permissions = letters.chars().try_fold(0, |bits, letter| match letter {
+        'r' => Ok(bits | 4),
+        'w' => Ok(bits | 2),
+        'x' => Ok(bits | 1),
+        '-' => Ok(bits),
+        _ => Err(invalid()),
+    })?;
+    Ok((tag, id, permissions))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_gnu_tar_and_bsdtar_are_equal() {
+        let of_gnu = attribute(
+            b"user::rwx\nuser:33:rw-\t#effective:r--\ngroup::---\nmask::r--\nother::---\n",
+        );
+        let of_bsd = attribute(b"user::rwx,group::---,other::---,user:www-data:rw-:33,mask::r--");
+        assert_eq!(of_gnu, of_bsd);
+        assert_eq!(of_gnu.unwrap()[12..20], [2, 0, 6, 0, 33, 0, 0, 0]);
+        assert_eq!(attribute(b""), Ok(vec![]));
+    }
+
+    #[test]
+    fn names_and_damaged_entries_are_refused() {
+        assert!(
+            attribute(b"user:www-data:rwx")
+                .unwrap_err()
+                .contains("without its ID")
+        );
+        for text in [
+            "user",
+            "mask:1:r",
+            "user::q",
+            "owner@:r:allow",
+            "user:1:r:2:3",
+        ] {
+            assert!(attribute(text.as_bytes()).is_err(), "{text}");
+        }
+    }
+}

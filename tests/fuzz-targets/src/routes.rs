@@ -26,6 +26,7 @@ pub(crate) fn proxy_request(data: &[u8]) {
     let ours = HeaderValue::from_static("ours");
     let origin = Origin {
         address: &ours,
+        visitor: &ours,
         authority: &ours,
         is_tls: true,
         is_trusted: false,
@@ -34,8 +35,10 @@ pub(crate) fn proxy_request(data: &[u8]) {
         assert_eq!(map["x-forwarded-for"], ours);
         for (name, value) in &map {
             match &*name.as_str().replace('_', "-") {
-                "host" | "x-forwarded-for" | "x-forwarded-host" => assert_eq!(value, ours),
-                name => assert!(!["connection", "forwarded", "x-real-ip"].contains(&name)),
+                "host" | "x-forwarded-for" | "x-forwarded-host" | "x-real-ip" => {
+                    assert_eq!(value, ours)
+                }
+                name => assert!(!["connection", "forwarded"].contains(&name)),
             }
         }
     }

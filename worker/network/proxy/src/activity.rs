@@ -33,6 +33,10 @@ pub(crate) struct Activity {
     is_http2: bool,
     /// Whether the end of a response waits for the client to read.
     pub(crate) is_blocked: bool,
+    /// Whether the client has announced that no further request follows.
+    pub(crate) is_last_request: bool,
+    /// Whether the client has closed its sending side after that request.
+    is_half_closed: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -53,6 +57,8 @@ impl Client {
             is_in_step: true,
             is_http2: false,
             is_blocked: false,
+            is_last_request: false,
+            is_half_closed: false,
         };
         Self {
             activity: Mutex::new(activity),
@@ -94,6 +100,16 @@ impl Activity {
         }
     }
 
+    /// Whether the client still gets its response after the end of its bytes. Programs such as `nc` close their
+    /// sending side after their only request. Others have left when they do that.
+    pub(crate) fn hides_end(&mut self, now: Instant) -> bool {
+        let is_waiting = self.is_last_request && self.requests > 0;
+        if is_waiting && !std::mem::replace(&mut self.is_half_closed, true) {
+            self.since = now;
+        }
+        is_waiting
+    }
+
     pub(crate) fn note_write(&mut self, bytes: usize, now: Instant) {
         if !self.is_in_step && bytes >= RESPONSE_BYTES_MIN {
             self.since = now;
@@ -109,7 +125,9 @@ impl Activity {
             (false, false) => IDLE_TIMEOUT,
             (true, _) => STEP_TIMEOUT,
         };
-        if has_waited(limit) {
+        // Only a write would show whether a client that has closed its sending side is still there.
+        let is_gone = self.is_half_closed && !self.is_blocked && now - self.since >= STEP_TIMEOUT;
+        if has_waited(limit) || is_gone {
             Verdict::Close
         } else if self.is_http2 && (is_retired || has_waited(IDLE_TIMEOUT)) {
             Verdict::GoAway
@@ -147,5 +165,11 @@ mod tests {
         assert_eq!(after(10), Verdict::Close);
         drop(client.open_request(true));
         assert_eq!([120, 130].map(after), [Verdict::GoAway, Verdict::Close]);
+
+        let _request = client.open_request(false);
+        assert!(!lock(&client.activity).hides_end(Instant::now()));
+        lock(&client.activity).is_last_request = true;
+        assert!(lock(&client.activity).hides_end(Instant::now()));
+        assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
     }
 }

@@ -6,13 +6,14 @@ use crate::exchange::Outgoing;
 use crate::forward::Forward;
 use crate::hash::hash_address;
 use crate::headers::{self, Origin};
+use crate::login::Logins;
 use crate::refusal::Refusal;
-use crate::routes::{Route, Routes};
+use crate::routes::{Host, Route, Routes};
 use crate::state::State;
 use crate::target;
 use crate::trial::{self, Decision};
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, LOCATION, TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
@@ -23,19 +24,30 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Time in which a service must answer an ACME challenge, before the proxy does.
+const CHALLENGE_WAIT: Duration = Duration::from_secs(3);
 
 /// The other end of a client's connection.
 pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     pub(crate) address_text: HeaderValue,
-    /// The host of the TLS handshake; `None` without TLS.
+    pub(crate) is_tls: bool,
+    /// The host of the TLS handshake. Many load balancers send none.
     pub(crate) server_name: Option<String>,
+    pub(crate) logins: Arc<Logins>,
 }
 
 enum Plan {
     Respond(Response<Download>),
-    Forward(Forward),
+    Forward {
+        forward: Forward,
+        /// Whether the client uses HTTPS, which can end at a trusted proxy.
+        is_https: bool,
+        /// The proxy's own answer to an ACME challenge, if the service does not know it.
+        solution: Option<String>,
+    },
 }
 
 pub(crate) fn answer(
@@ -46,12 +58,21 @@ pub(crate) fn answer(
 ) -> impl Future<Output = Result<Response<Download>, Infallible>> + use<> {
     let is_http1 = request.version() < Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
-    let is_tls = peer.server_name.is_some();
     let upgrade = request.extensions_mut().remove::<OnUpgrade>();
     let mut plan = plan(state, peer, request);
     async move {
         let result = match &mut plan {
-            Ok(Plan::Forward(forward)) => fetch(forward, is_tls).await,
+            Ok(Plan::Forward {
+                forward,
+                is_https,
+                solution,
+            }) => {
+                let response = fetch(forward, *is_https);
+                match solution.take() {
+                    None => response.await,
+                    Some(solution) => Ok(Box::pin(or_solution(response, solution)).await),
+                }
+            }
             Ok(Plan::Respond(response)) => Ok(std::mem::take(response)),
             Err(refusal) => Err(*refusal),
         };
@@ -89,47 +110,48 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         return Err(Refusal::Unavailable);
     }
     let uri = request.uri();
+    if uri.path() == target::HEALTH {
+        return Ok(Plan::Respond(text(StatusCode::OK, "ok\n".to_owned())));
+    }
     let authority = target::authority(uri, request.headers())?;
     let name = target::host(&authority)?;
-    if peer
-        .server_name
-        .as_ref()
-        .is_some_and(|server| *server != name)
-    {
-        return Err(Refusal::Misdirected);
-    }
     let routes = state.routes.load();
     let host = routes.host(&name).ok_or(Refusal::NoRoute)?;
-    if host.has_acme
-        && let Some(token) = target::challenge(uri.path())?
-    {
-        return match &*state.keys.load().thumbprint {
-            "" => Err(Refusal::NoCertificate),
-            thumbprint => Ok(Plan::Respond(text(
-                StatusCode::OK,
-                format!("{token}.{thumbprint}"),
-            ))),
-        };
+    if peer.is_tls && !is_covered(state, &routes, peer, host) {
+        return Err(Refusal::Misdirected);
     }
-    let route = host.route(uri.path())?;
-    let is_tls = peer.server_name.is_some();
-    if host.has_tls && !is_tls {
-        state
-            .keys
-            .load()
-            .get(&host.name, state)
-            .ok_or(Refusal::NoCertificate)?;
+    let route = host.route(uri.path());
+    // A mail server orders a certificate of its own, through a route for this path.
+    let is_own_challenge = route.is_ok_and(|route| route.spec.path == target::CHALLENGES);
+    let solution = match solution(state, host, uri.path()) {
+        Ok(Some(solution)) if !is_own_challenge => {
+            return Ok(Plan::Respond(text(StatusCode::OK, solution)));
+        }
+        Err(refusal) if !is_own_challenge => return Err(refusal),
+        solution => solution.unwrap_or_default(),
+    };
+    let route = route?;
+    let is_trusted = routes.trusts(peer.address);
+    let is_https = peer.is_tls || is_trusted && headers::was_https(request.headers());
+    if host.has_tls && !is_https && !is_own_challenge {
+        let keys = state.keys.load();
+        keys.get(&host.name, state).ok_or(Refusal::NoCertificate)?;
         return redirect(&name, routes.https_port, uri).map(Plan::Respond);
     }
+    let forwarded =
+        is_trusted.then(|| headers::source(request.headers(), |hop| routes.trusts(hop)));
+    let forwarded = forwarded.flatten();
+    let visitor = forwarded.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
         address: &peer.address_text,
+        visitor: visitor.as_ref().unwrap_or(&peer.address_text),
         authority: &authority,
-        is_tls,
-        is_trusted: routes.trusts(peer.address),
+        is_tls: is_https,
+        is_trusted,
     };
-    let request = outgoing(request, route, &origin)?;
-    let (decision, number) = draw(&routes, route, &request.head, peer);
-    Ok(Plan::Forward(Forward {
+    let request = outgoing(request, route, &origin, &peer.logins)?;
+    let (decision, number) = draw(route, &request.head, forwarded.unwrap_or(peer.address));
+    let forward = Forward {
         candidate: None,
         upload: request.body.as_ref().and_then(Upload::progress),
         awaited: None,
@@ -139,18 +161,69 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         decision,
         number,
         start: Instant::now(),
-    }))
+    };
+    Ok(Plan::Forward {
+        forward,
+        is_https,
+        solution,
+    })
+}
+
+/// Whether a connection with TLS may serve a host. Browsers use one connection for all hosts of its certificate.
+fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool {
+    let Some(name) = &peer.server_name else {
+        return host.has_tls;
+    };
+    routes.host(name).is_some_and(|named| {
+        std::ptr::eq(named, host)
+            || host.has_tls && state.keys.load().are_same(&named.name, &host.name, state)
+    })
+}
+
+/// The answer if the path is that of an ACME challenge, and the swarm orders the certificate of the host.
+fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
+    let token = if host.has_acme {
+        target::challenge(path)?
+    } else {
+        None
+    };
+    let solve = |token| match &*state.keys.load().thumbprint {
+        "" => Err(Refusal::NoCertificate),
+        thumbprint => Ok(format!("{token}.{thumbprint}")),
+    };
+    token.map(solve).transpose()
+}
+
+async fn or_solution(
+    response: impl Future<Output = Result<Response<Download>, Refusal>>,
+    solution: String,
+) -> Response<Download> {
+    match tokio::time::timeout(CHALLENGE_WAIT, response).await {
+        Ok(Ok(response)) if response.status() == StatusCode::OK => response,
+        _ => text(StatusCode::OK, solution),
+    }
 }
 
 fn outgoing(
     request: Request<Incoming>,
     route: &Route,
     origin: &Origin<'_>,
+    logins: &Arc<Logins>,
 ) -> Result<Outgoing, Refusal> {
     let (mut head, body) = request.into_parts();
     let (spec, body) = (&route.spec, Upload::new(body, head.version));
     let protocol = headers::upgrade(&head.headers).filter(|_| head.version == Version::HTTP_11);
+    let awaits_consent = head.version == Version::HTTP_11
+        && !body.is_end_stream()
+        && headers::expects_continue(&head.headers);
     headers::rewrite_request(&mut head.headers, origin)?;
+    if awaits_consent {
+        head.headers
+            .insert(EXPECT, HeaderValue::from_static("100-continue"));
+    }
+    if spec.strip && !spec.path.is_empty() {
+        headers::add_prefix(&mut head.headers, &spec.path);
+    }
     head.uri = target::without_prefix(&head.uri, if spec.strip { &spec.path } else { "" })?;
     head.version = Version::HTTP_11;
     if body.size_hint().exact().is_none() {
@@ -166,7 +239,9 @@ fn outgoing(
     {
         head.headers.insert(CONTENT_LENGTH, length.into());
     }
+    let is_of_service = |task: &_| route.service.tasks().any(|own| Arc::ptr_eq(own, task));
     Ok(Outgoing {
+        login: logins.of_request(&head.headers, is_of_service),
         is_repeatable: head.method.is_idempotent() && body.is_end_stream(),
         has_alternative: false,
         head,
@@ -175,12 +250,9 @@ fn outgoing(
 }
 
 /// The side for a request, and the number that selects its task.
-fn draw(routes: &Routes, route: &Route, head: &Parts, peer: &Peer) -> (Decision, u64) {
+fn draw(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
     let service = &route.service.spec;
-    let source = service.hashes_source.then(|| {
-        let source = headers::source(&head.headers, |address| routes.trusts(address));
-        hash_address(source.unwrap_or(peer.address))
-    });
+    let source = service.hashes_source.then(|| hash_address(visitor));
     let decision = service.trial.as_ref().map(|trial| {
         // With affinity, a client that ignores cookies must stay on its side too.
         let drawn = source

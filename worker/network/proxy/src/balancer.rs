@@ -66,6 +66,17 @@ impl Balancer {
         count(decision.is_candidate) + others.unwrap_or(0)
     }
 
+    /// The task at which a client has logged in, and whether it is a candidate, if it may serve this request.
+    pub(crate) fn select_again(
+        &self,
+        decision: Decision,
+        known: &Arc<Task>,
+    ) -> Option<(Arc<Task>, bool)> {
+        let is_candidate = self.sides[1].iter().any(|task| Arc::ptr_eq(task, known));
+        let may_serve = is_candidate == decision.is_candidate || decision.falls_back;
+        (may_serve && !known.is_lost()).then(|| (Arc::clone(known), is_candidate))
+    }
+
     /// Selects a task that has not `failed`, and says whether it is a candidate. `number` is the hash of
     /// the source if the service asks for that, and otherwise random.
     pub(crate) fn select(

@@ -5,23 +5,29 @@ use crate::counters::Counters;
 use crate::headers;
 use crate::link::Link;
 use crate::lock::lock;
+use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::task::{Load, Task};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Response, Version};
+use http::{HeaderMap, Request, Response, StatusCode, Version};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
-use tokio::sync::SemaphorePermit;
+use std::time::{Duration, Instant};
+use tokio::sync::{Notify, SemaphorePermit};
+
+/// Time after which the body follows although the task has not answered `Expect`. curl and Go wait as long.
+const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 
 /// The body of a request. The default is empty.
 #[derive(Default)]
 pub(crate) struct Upload {
     body: Option<(Incoming, Progress)>,
     is_http2: bool,
+    /// Completes when the task wants the body. hyper tells the client to continue when that is first read.
+    consent: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 /// The stage of an upload, and when it last advanced.
@@ -55,6 +61,7 @@ pub(crate) struct Source {
     pub(crate) link: Link,
     pub(crate) load: Load,
     pub(crate) upload: Option<Progress>,
+    pub(crate) login: Option<Box<Login>>,
 }
 
 impl Upload {
@@ -63,7 +70,23 @@ impl Upload {
         Self {
             body: (!body.is_end_stream()).then(|| (body, progress())),
             is_http2: version == Version::HTTP_2,
+            consent: None,
         }
+    }
+
+    /// Holds back the body of a request until the task has answered with `100 Continue`.
+    pub(crate) fn await_consent(request: &mut Request<Self>) {
+        let sender = Arc::new(Notify::new());
+        let receiver = Arc::clone(&sender);
+        hyper::ext::on_informational(request, move |response| {
+            if response.status() == StatusCode::CONTINUE {
+                sender.notify_one();
+            }
+        });
+        request.body_mut().consent = Some(Box::pin(async move {
+            // Servers may ignore the header.
+            let _ = tokio::time::timeout(CONTINUE_WAIT, receiver.notified()).await;
+        }));
     }
 
     /// `None` for an empty body.
@@ -80,6 +103,10 @@ impl Body for Upload {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Refusal>>> {
+        if let Some(consent) = &mut self.consent {
+            ready!(consent.as_mut().poll(cx));
+            self.consent = None;
+        }
         let is_http2 = self.is_http2;
         let Some((body, progress)) = &mut self.body else {
             return Poll::Ready(None);
@@ -202,7 +229,10 @@ impl Drop for Download {
                 .is_none_or(|upload| lock(&upload).0 == Stage::Complete)
             && !source.link.is_closed()
         {
-            source.load.finish(source.link);
+            match source.login {
+                Some(login) => login.keep(source.load.task(), source.link),
+                None => source.load.finish(source.link),
+            }
         }
     }
 }

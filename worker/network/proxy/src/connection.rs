@@ -2,21 +2,21 @@
 
 use crate::answer::{Peer, answer};
 use crate::clients::Admission;
-use crate::headers;
 use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
 use crate::lock::lock;
 use crate::state::State;
+use crate::{headers, preamble};
 use http::{Request, Version};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use std::io::{self, IoSlice};
+use std::io::{self, Cursor, IoSlice};
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
@@ -30,6 +30,7 @@ static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
     builder
         .http1()
         .header_read_timeout(None)
+        .max_headers(headers::FIELDS_MAX)
         .max_buf_size(headers::BYTES_MAX as usize);
     builder
         .http2()
@@ -86,30 +87,21 @@ async fn serve(
     admission: Admission<'static>,
 ) -> Option<()> {
     set_options(&stream).ok()?;
-    let mut peer = Peer {
-        address,
-        address_text: address.to_string().try_into().ok()?,
-        server_name: None,
-    };
-    let stream: Pin<Box<dyn Stream>> = match tls {
-        Some(tls) => {
-            let stream = tls.accept(stream).await.ok()?;
-            peer.server_name = Some(
-                stream
-                    .get_ref()
-                    .1
-                    .server_name()?
-                    .trim_end_matches('.')
-                    .to_owned(),
-            );
-            Box::pin(stream)
-        }
-        None => Box::pin(stream),
+    let (peer, stream) = if state.routes.load().trusts(address) {
+        let (mut reader, writer) = stream.into_split();
+        let (client, rest) = preamble::read(&mut reader).await?;
+        let stream = tokio::io::join(Cursor::new(rest).chain(reader), writer);
+        Box::pin(begin(stream, client.unwrap_or(address).to_canonical(), tls)).await?
+    } else {
+        begin(stream, address, tls).await?
     };
     let client = Arc::clone(&admission.client);
     lock(&client.activity).begin_step(Instant::now());
     let service = service_fn(|request: Request<_>| {
         let open = client.open_request(request.version() == Version::HTTP_2);
+        if request.version() == Version::HTTP_10 || headers::closes_connection(request.headers()) {
+            lock(&client.activity).is_last_request = true;
+        }
         // hyper and tokio would move the large future several times.
         Box::pin(answer(state, &peer, request, open))
     });
@@ -128,6 +120,28 @@ async fn serve(
     connection.await.ok()
 }
 
+/// Performs the handshake, if the connection has TLS.
+async fn begin(
+    stream: impl Stream + Unpin + 'static,
+    address: IpAddr,
+    tls: Option<TlsAcceptor>,
+) -> Option<(Peer, Pin<Box<dyn Stream>>)> {
+    let mut peer = Peer {
+        address,
+        address_text: address.to_string().try_into().ok()?,
+        is_tls: tls.is_some(),
+        server_name: None,
+        logins: Arc::default(),
+    };
+    let Some(tls) = tls else {
+        return Some((peer, Box::pin(stream)));
+    };
+    let stream = tls.accept(stream).await.ok()?;
+    let name = stream.get_ref().1.server_name();
+    peer.server_name = name.map(|name| name.trim_end_matches('.').to_owned());
+    Some((peer, Box::pin(stream)))
+}
+
 impl Watched {
     fn set_blocked(&mut self, is_blocked: bool) {
         if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
@@ -142,8 +156,14 @@ impl AsyncRead for Watched {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
         let result = ready!(self.stream.as_mut().poll_read(cx, buffer));
-        lock(&self.admission.client.activity).note_read(Instant::now());
+        let mut activity = lock(&self.admission.client.activity);
+        if result.is_ok() && buffer.filled().len() == before && activity.hides_end(Instant::now()) {
+            // hyper would drop the request. The response or the next sweep ends the connection.
+            return Poll::Pending;
+        }
+        activity.note_read(Instant::now());
         Poll::Ready(result)
     }
 }

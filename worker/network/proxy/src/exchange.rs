@@ -4,10 +4,11 @@ use crate::body::{Download, Progress, Source, Stage, Upload};
 use crate::headers;
 use crate::link::{Link, SILENCE_MAX};
 use crate::lock::lock;
+use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
-use http::header::{CONNECTION, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::header::{CONNECTION, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::uri::Scheme;
 use http::{Request, Response, Version};
@@ -46,6 +47,7 @@ pub(crate) struct Outgoing {
     pub(crate) is_repeatable: bool,
     /// Whether another task can be tried after the current one.
     pub(crate) has_alternative: bool,
+    pub(crate) login: Option<Box<Login>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +78,11 @@ impl Outgoing {
         } else {
             FRESH_MAX
         };
-        let mut idle = task.take_idle(route, age_max, Instant::now());
+        let kept = self.login.as_mut().and_then(|login| login.kept.take());
+        let mut idle = match kept.filter(|kept| Arc::ptr_eq(&kept.task, task)) {
+            Some(kept) => Box::pin(kept.link.ready_for(route)).await,
+            None => task.take_idle(route, age_max, Instant::now()),
+        };
         loop {
             let is_reused = idle.is_some();
             let mut link = match idle.take() {
@@ -95,6 +101,7 @@ impl Outgoing {
                             link,
                             load,
                             upload,
+                            login: self.login.take(),
                         })
                     }));
                 }
@@ -123,7 +130,11 @@ impl Outgoing {
             .body
             .take_if(|_| !self.is_repeatable)
             .unwrap_or_default();
-        let response = link.send(Request::from_parts(head, body));
+        let mut request = Request::from_parts(head, body);
+        if request.headers().contains_key(EXPECT) {
+            Upload::await_consent(&mut request);
+        }
+        let response = link.send(request);
         let timeout = (route.timeout_ms > 0).then(|| Duration::from_millis(route.timeout_ms));
         let mut is_impatient = false;
         let expiry = async {
@@ -195,14 +206,15 @@ impl Failure {
     }
 }
 
-/// Moves the host into the URI, and removes the headers that HTTP/2 does not have.
+/// Moves the host into the URI, and removes the headers that HTTP/2 does not have. hyper does not report its
+/// interim responses, so `Expect` would only delay the body.
 fn to_http2(head: &mut Parts) -> Option<()> {
     let mut uri = std::mem::take(&mut head.uri).into_parts();
     uri.scheme = Some(Scheme::HTTP);
     uri.authority = head.headers.remove(HOST)?.as_bytes().try_into().ok();
     head.uri = uri.try_into().ok()?;
     head.version = Version::HTTP_2;
-    for name in [CONNECTION, TRANSFER_ENCODING, UPGRADE] {
+    for name in [CONNECTION, EXPECT, TRANSFER_ENCODING, UPGRADE] {
         head.headers.remove(name);
     }
     Some(())

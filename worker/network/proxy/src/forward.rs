@@ -107,10 +107,14 @@ impl Forward {
 
     fn select(&self, failed: &[Arc<Task>]) -> Option<(Arc<Task>, bool)> {
         if failed.is_empty() {
-            return self
-                .route
-                .service
-                .select(self.decision, self.number, failed);
+            let service = &self.route.service;
+            let kept = self
+                .request
+                .login
+                .as_ref()
+                .and_then(|login| login.kept.as_ref());
+            let known = kept.and_then(|kept| service.select_again(self.decision, &kept.task));
+            return known.or_else(|| service.select(self.decision, self.number, failed));
         }
         if failed.len() >= ATTEMPTS_MAX || self.request.body.is_none() {
             return None;
@@ -184,6 +188,7 @@ impl Forward {
         };
         if matches!(head.method, Method::GET | Method::HEAD)
             && self.request.is_repeatable
+            && self.request.login.is_none()
             && !head.headers.contains_key(UPGRADE)
             && self
                 .route
@@ -197,6 +202,7 @@ impl Forward {
             let request = Outgoing {
                 head,
                 body: Some(Upload::default()),
+                login: None,
                 ..self.request
             };
             let copy = Self {

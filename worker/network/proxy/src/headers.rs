@@ -2,22 +2,33 @@
 
 use crate::refusal::Refusal;
 use crate::target::is_word;
-use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 pub(crate) const SHADOW: HeaderName = HeaderName::from_static("swarm-shadow");
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// Limit for all headers of a message.
 pub(crate) const BYTES_MAX: u32 = 64 << 10;
 
+/// Limit for the number of headers in HTTP/1.
+pub(crate) const FIELDS_MAX: usize = 500;
+
 /// Where a request comes from.
 pub struct Origin<'a> {
     pub address: &'a HeaderValue,
+    /// The address of the client, which differs behind a trusted proxy.
+    pub visitor: &'a HeaderValue,
     pub authority: &'a HeaderValue,
+    /// Whether the client uses HTTPS, which can end at a trusted proxy.
     pub is_tls: bool,
     /// Whether the peer is a trusted proxy.
     pub is_trusted: bool,
@@ -50,9 +61,52 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
     headers
         .entry(FORWARDED_HOST)
         .or_insert_with(|| origin.authority.clone());
+    if !headers.contains_key(FORWARDED_PORT) {
+        let host = headers.get(FORWARDED_HOST).unwrap_or(origin.authority);
+        let default = || HeaderValue::from_static(if origin.is_tls { "443" } else { "80" });
+        let port = port(host).unwrap_or_else(default);
+        headers.insert(FORWARDED_PORT, port);
+    }
+    headers
+        .entry(REAL_IP)
+        .or_insert_with(|| origin.visitor.clone());
     // HTTP/2 splits cookies, but HTTP/1 allows only one such header.
     join(headers, COOKIE, b"; ");
     Ok(())
+}
+
+fn port(authority: &HeaderValue) -> Option<HeaderValue> {
+    let (_, port) = authority.to_str().ok()?.rsplit_once(':')?;
+    port.parse::<u16>().ok().map(HeaderValue::from)
+}
+
+/// Tells the task which prefix was removed from the path, after that of a trusted proxy.
+pub(crate) fn add_prefix(headers: &mut HeaderMap, prefix: &str) {
+    let outer = headers
+        .get(FORWARDED_PREFIX)
+        .map_or(&[][..], HeaderValue::as_bytes);
+    let outer = outer.strip_suffix(b"/").unwrap_or(outer);
+    if let Ok(joined) = HeaderValue::try_from([outer, prefix.as_bytes()].concat()) {
+        headers.insert(FORWARDED_PREFIX, joined);
+    }
+}
+
+/// Whether the first proxy on the way says that its client uses HTTPS.
+pub(crate) fn was_https(headers: &HeaderMap) -> bool {
+    let first = elements(headers, &FORWARDED_PROTO, b',').next();
+    first.is_some_and(|scheme| {
+        [&b"https"[..], b"wss"]
+            .iter()
+            .any(|secure| scheme.eq_ignore_ascii_case(secure))
+    })
+}
+
+pub(crate) fn expects_continue(headers: &HeaderMap) -> bool {
+    has_element(headers, &EXPECT, b"100-continue")
+}
+
+pub(crate) fn closes_connection(headers: &HeaderMap) -> bool {
+    has_element(headers, &CONNECTION, b"close")
 }
 
 /// Some servers merge trailers into the headers.
@@ -100,8 +154,15 @@ pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
 pub(crate) fn source(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     elements(headers, &FORWARDED_FOR, b',')
         .rev()
-        .map_while(|text| str::from_utf8(text).ok()?.parse().ok())
+        .map_while(|text| address(str::from_utf8(text).ok()?))
         .find(|&address| !is_trusted(address))
+}
+
+/// Some load balancers add the port, or brackets around an IPv6 address.
+fn address(text: &str) -> Option<IpAddr> {
+    let with_port = text.parse().map(|address: SocketAddr| address.ip());
+    let address = with_port.or_else(|_| text.trim_matches(['[', ']']).parse());
+    Some(address.ok()?.to_canonical())
 }
 
 /// The elements of the lists in all headers with this name.

@@ -18,6 +18,8 @@ mod hash;
 pub mod headers;
 mod link;
 mod lock;
+mod login;
+mod preamble;
 mod privileges;
 pub mod process;
 pub mod refusal;

@@ -12,11 +12,11 @@ use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use proxy_client::Route;
 use socket2::{SockRef, TcpKeepalive};
-use std::io::{self, IoSlice};
+use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, Shutdown};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -54,7 +54,13 @@ enum Sender {
 
 /// A socket whose options can change while hyper uses it.
 #[derive(Clone)]
-struct Socket(Arc<Mutex<TcpStream>>);
+struct Socket {
+    stream: Arc<Mutex<TcpStream>>,
+    /// Whether the task has closed the connection, so that a write has failed.
+    is_refused: bool,
+    /// Whether a read has reached the end.
+    is_read: bool,
+}
 
 impl Link {
     /// Stops connecting when `gives_up` completes.
@@ -68,10 +74,14 @@ impl Link {
         let stream = tokio::select! {
             biased;
             stream = TcpStream::connect((address, port)) => stream?,
-            () = gives_up => return Err(io::ErrorKind::TimedOut.into()),
+            () = gives_up => return Err(ErrorKind::TimedOut.into()),
         };
         set_options(&stream)?;
-        let socket = Socket(Arc::new(Mutex::new(stream)));
+        let socket = Socket {
+            stream: Arc::new(Mutex::new(stream)),
+            is_refused: false,
+            is_read: false,
+        };
         let stream = TokioIo::new(socket.clone());
         let (sender, driver) = if route.h2c {
             let (sender, driver) = http2::Builder::new(TokioExecutor::new())
@@ -84,6 +94,9 @@ impl Link {
             (Sender::Http2(sender), tracker.spawn(driver))
         } else {
             let (sender, driver) = http1::Builder::new()
+                .allow_spaces_after_header_name_in_responses(true)
+                .allow_obsolete_multiline_headers_in_responses(true)
+                .max_headers(headers::FIELDS_MAX)
                 .max_header_size(headers::BYTES_MAX as usize)
                 .max_buf_size(BUFFER_BYTES_MAX)
                 .handshake(stream)
@@ -107,6 +120,15 @@ impl Link {
             }
     }
 
+    /// Waits until hyper has finished the previous request. `None` if the connection cannot serve the route.
+    pub(crate) async fn ready_for(mut self, route: &Route) -> Option<Self> {
+        match &mut self.sender {
+            Sender::Http1(sender) => sender.ready().await.ok()?,
+            Sender::Http2(sender) => sender.ready().await.ok()?,
+        }
+        self.is_ready_for(route).then_some(self)
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.driver.is_finished()
     }
@@ -128,14 +150,14 @@ impl Link {
     pub(crate) fn set_impatient(&self, is_impatient: bool) {
         let limit = is_impatient.then_some(SILENCE_MAX);
         // Gossip and the route's timeout remain.
-        let _ = SockRef::from(&*lock(&self.socket.0)).set_tcp_user_timeout(limit);
+        let _ = SockRef::from(&*lock(&self.socket.stream)).set_tcp_user_timeout(limit);
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
         // With HTTP/2, hyper has async tasks of its own, which end with the socket. It may be closed.
-        let _ = SockRef::from(&*lock(&self.socket.0)).shutdown(Shutdown::Both);
+        let _ = SockRef::from(&*lock(&self.socket.stream)).shutdown(Shutdown::Both);
     }
 }
 
@@ -147,11 +169,18 @@ pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
 
 impl AsyncRead for Socket {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        let result = ready!(Pin::new(&mut *lock(&self.stream)).poll_read(cx, buffer));
+        self.is_read = buffer.filled().len() == before;
+        if self.is_read && self.is_refused {
+            // The write that has failed can now report it.
+            cx.waker().wake_by_ref();
+        }
+        Poll::Ready(result)
     }
 }
 
@@ -161,15 +190,27 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *lock(&self.0)).poll_write(cx, bytes)
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
+    /// A task that refuses an upload responds and closes the connection. The failure of a write therefore waits
+    /// until everything was read, because hyper would drop that response.
     fn poll_write_vectored(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *lock(&self.0)).poll_write_vectored(cx, slices)
+        let result = ready!(Pin::new(&mut *lock(&self.stream)).poll_write_vectored(cx, slices));
+        self.is_refused = result.as_ref().is_err_and(|error| {
+            matches!(
+                error.kind(),
+                ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
+            )
+        });
+        if self.is_refused && !self.is_read {
+            return Poll::Pending;
+        }
+        Poll::Ready(result)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -181,6 +222,6 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.0)).poll_shutdown(cx)
+        Pin::new(&mut *lock(&self.stream)).poll_shutdown(cx)
     }
 }

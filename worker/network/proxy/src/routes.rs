@@ -192,6 +192,7 @@ mod tests {
             ("a.test", "/api", Ok("a.test/api")),
             ("a.test", "/api/v1/", Ok("a.test/api/v1")),
             ("a.test", "/api/x%2Fy//.z", Ok("a.test/api")),
+            ("a.test", "/api/./x/.", Ok("a.test/api")),
             ("c.test", "/api", Ok("*.test")),
             ("b.test", "/", Err(Refusal::NoRoute)),
             ("d.c.test", "/", Err(Refusal::NoRoute)),
@@ -210,8 +211,9 @@ mod tests {
 
     #[test]
     fn dot_segments_and_ambiguous_paths_are_refused() {
-        for path in r"* /. /x/../y /%2e%2E/ /x/..;/y /x\..\y /..%00 //api /api%2fv1 /%61pi /api;x"
-            .split(' ')
+        for path in
+            r"* /./api /x/../y /%2e%2E/ /x/..;/y /x\..\y /..%00 //api /api%2fv1 /%61pi /api;x"
+                .split(' ')
         {
             assert_eq!(
                 find(&routes(), "a.test", path),
@@ -230,6 +232,7 @@ mod tests {
             ("%2f", "/"),
             ("\\", "/"),
             ("//", "/"),
+            ("/./", "/"),
             ("%61", "a"),
         ];
         for _ in 0..20_000 {

@@ -9,6 +9,10 @@ use std::borrow::Cow;
 const HOST_BYTES_MAX: usize = 253;
 const TOKEN_BYTES_MAX: usize = 256;
 
+pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge";
+/// Load balancers check this path, with any host or none.
+pub(crate) const HEALTH: &str = "/.well-known/swarm-health";
+
 /// Host and port as the client wrote them. If both target and `Host` name a host, they must agree.
 pub fn authority(uri: &Uri, headers: &HeaderMap) -> Result<HeaderValue, Refusal> {
     let mut values = headers.get_all(HOST).iter();
@@ -48,7 +52,7 @@ pub fn host(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal> {
 }
 
 /// The path as the most lenient server reads it: decoded, with backslashes as slashes, without
-/// parameters and empty segments. `None` if there is only one reading. Dot segments are refused.
+/// parameters, and without segments that are empty or a dot. `None` if there is only one reading. `..` is refused.
 pub(crate) fn lenient_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     if !path.starts_with('/') {
         return Err(Refusal::Path);
@@ -61,8 +65,8 @@ pub(crate) fn lenient_path(path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     let mut lenient = Vec::with_capacity(decoded.len());
     for segment in decoded.split(|byte| b"/\\".contains(byte)) {
         match segment.split(|byte| b";\0".contains(byte)).next() {
-            None | Some(b"") => {}
-            Some(b"." | b"..") => return Err(Refusal::Path),
+            None | Some(b"" | b".") => {}
+            Some(b"..") => return Err(Refusal::Path),
             Some(name) => lenient.extend(b"/".iter().chain(name)),
         }
     }
@@ -83,7 +87,8 @@ pub fn without_prefix(uri: &Uri, prefix: &str) -> Result<Uri, Refusal> {
 
 /// The token, if the path is that of an ACME challenge.
 pub(crate) fn challenge(path: &str) -> Result<Option<&str>, Refusal> {
-    let Some(token) = path.strip_prefix("/.well-known/acme-challenge/") else {
+    let rest = path.strip_prefix(CHALLENGES);
+    let Some(token) = rest.and_then(|rest| rest.strip_prefix('/')) else {
         return Ok(None);
     };
     let is_valid = (1..=TOKEN_BYTES_MAX).contains(&token.len()) && token.bytes().all(is_word);

@@ -108,6 +108,10 @@ impl Load {
         Self(Arc::clone(task))
     }
 
+    pub(crate) fn task(&self) -> Arc<Task> {
+        Arc::clone(&self.0)
+    }
+
     /// Ends the request, and keeps its connection for another one.
     pub(crate) fn finish(self, link: Link) {
         if let Some(idle) = &mut *lock(&self.0.idle)

@@ -4,13 +4,12 @@ use crate::state::State;
 use proxy_client::{Certificate, Keys};
 use rustls::ServerConfig;
 use rustls::crypto::ring::{Ticketer, default_provider};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use tls_client::PemFile;
 use tokio_rustls::TlsAcceptor;
 
 /// One version of the keys.
@@ -18,12 +17,14 @@ use tokio_rustls::TlsAcceptor;
 pub(crate) struct Keyring {
     pub(crate) thumbprint: String,
     hosts: HashMap<String, Arc<Entry>>,
+    /// The first host by name. Its certificate serves handshakes without a name.
+    default_host: Option<String>,
 }
 
 struct Entry {
     pem: Vec<u8>,
     /// Filled at the first use: thousands of keys would delay the start by seconds.
-    parsed: OnceLock<Result<Arc<CertifiedKey>, &'static str>>,
+    parsed: OnceLock<Result<Arc<CertifiedKey>, String>>,
 }
 
 struct Resolver(&'static State);
@@ -41,7 +42,12 @@ impl Keyring {
                 }),
             ),
         };
+        let hosts = keys
+            .certificates
+            .iter()
+            .map(|certificate| &certificate.host);
         Self {
+            default_host: hosts.min().cloned(),
             thumbprint: keys.thumbprint,
             hosts: keys.certificates.into_iter().map(entry).collect(),
         }
@@ -58,6 +64,12 @@ impl Keyring {
         }
     }
 
+    /// Whether two hosts have the same certificate.
+    pub(crate) fn are_same(&self, one: &str, other: &str, state: &State) -> bool {
+        let both = self.get(one, state).zip(self.get(other, state));
+        both.is_some_and(|(one, other)| one.cert.first() == other.cert.first())
+    }
+
     pub(crate) fn get(&self, host: &str, state: &State) -> Option<Arc<CertifiedKey>> {
         let entry = self.hosts.get(host)?;
         let parsed = entry.parsed.get_or_init(|| parse(&entry.pem)).clone();
@@ -67,24 +79,11 @@ impl Keyring {
     }
 }
 
-/// The errors are fixed texts, because those of the parser can quote the key.
-fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, &'static str> {
-    // Each of several joined files can have a byte order mark.
-    let pem = String::from_utf8_lossy(pem).replace('\u{feff}', "");
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| "no private key")?;
-    let key = default_provider()
-        .key_provider
-        .load_private_key(key)
-        .map_err(|_| "unsupported private key")?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    let mut chain = chain.map_err(|_| "invalid PEM")?;
-    let leaf = chain.iter().position(|certificate| {
-        CertifiedKey::new(vec![certificate.clone()], Arc::clone(&key))
-            .keys_match()
-            .is_ok()
-    });
-    chain[..=leaf.ok_or("no certificate matches the private key")?].rotate_right(1);
-    Ok(Arc::new(CertifiedKey::new(chain, key)))
+/// Managers check certificates with the same reader.
+fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, String> {
+    let file = PemFile::new("the same file", pem);
+    let key = tls_client::certified_key(&file, &file);
+    key.map(Arc::new).map_err(|error| error.reason)
 }
 
 pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Error> {
@@ -99,11 +98,13 @@ pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Err
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let keys = self.0.keys.load();
+        let Some(name) = hello.server_name() else {
+            return keys.get(keys.default_host.as_ref()?, self.0);
+        };
         let routes = self.0.routes.load();
-        let host = routes
-            .host(hello.server_name()?.trim_end_matches('.'))
-            .filter(|host| host.has_tls)?;
-        self.0.keys.load().get(&host.name, self.0)
+        let host = routes.host(name.trim_end_matches('.'));
+        keys.get(&host.filter(|host| host.has_tls)?.name, self.0)
     }
 }
 

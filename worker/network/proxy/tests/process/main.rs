@@ -11,8 +11,10 @@ macro_rules! node {
     }};
 }
 
+mod applications;
 mod backend;
 mod bad_input;
+mod balancers;
 mod client;
 mod node;
 mod requests;

@@ -156,12 +156,28 @@ impl Node {
         &self,
         version: &'static SupportedProtocolVersion,
     ) -> std::io::Result<TlsStream<TcpStream>> {
+        self.handshake(
+            version,
+            |config| config.alpn_protocols = vec!["h2".into()],
+            b"",
+        )
+        .await
+    }
+
+    /// Sends `first` in the clear, and then begins TLS for `s.test`.
+    pub(crate) async fn handshake(
+        &self,
+        version: &'static SupportedProtocolVersion,
+        configure: impl FnOnce(&mut ClientConfig),
+        first: &[u8],
+    ) -> std::io::Result<TlsStream<TcpStream>> {
         let mut config = ClientConfig::builder_with_protocol_versions(&[version])
             .with_root_certificates(self.roots.clone())
             .with_no_client_auth();
-        config.alpn_protocols = vec!["h2".into()];
-        let stream = TcpStream::connect(format!("127.0.0.1:{}", self.table.https_port)).await?;
+        configure(&mut config);
+        let mut stream = TcpStream::connect(format!("127.0.0.1:{}", self.table.https_port)).await?;
         stream.set_nodelay(true)?;
+        tokio::io::AsyncWriteExt::write_all(&mut stream, first).await?;
         TlsConnector::from(Arc::new(config))
             .connect("s.test".try_into().unwrap(), stream)
             .await

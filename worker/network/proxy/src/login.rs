@@ -1,0 +1,78 @@
+//! Logins that belong to a connection: NTLM and Negotiate.
+//!
+//! After such a login, a server takes every request on the connection for one of that user. The connection to the
+//! task therefore never enters the pool. It stays with the connection of the client, and ends with it.
+
+use crate::link::Link;
+use crate::lock::lock;
+use crate::task::Task;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue};
+use std::sync::{Arc, Mutex};
+
+/// Most connections that one connection of a client keeps. It needs one for each service.
+const KEPT_MAX: usize = 8;
+
+/// The connections with logins of one connection of a client.
+#[derive(Default)]
+pub(crate) struct Logins(Mutex<Vec<Kept>>);
+
+pub(crate) struct Kept {
+    visitor: Option<HeaderValue>,
+    pub(crate) task: Arc<Task>,
+    pub(crate) link: Link,
+}
+
+/// A request whose connection to the task belongs to its client.
+pub(crate) struct Login {
+    logins: Arc<Logins>,
+    /// The value of `X-Forwarded-For`, because a load balancer uses one connection for several visitors.
+    visitor: Option<HeaderValue>,
+    /// The connection of the previous request.
+    pub(crate) kept: Option<Kept>,
+}
+
+impl Logins {
+    /// `None` unless the request logs in, or its client has logged in at one of these tasks.
+    pub(crate) fn of_request(
+        self: &Arc<Self>,
+        headers: &HeaderMap,
+        is_of_service: impl Fn(&Arc<Task>) -> bool,
+    ) -> Option<Box<Login>> {
+        let visitor = headers.get(crate::headers::FORWARDED_FOR);
+        let mut all = lock(&self.0);
+        let is_own = |kept: &Kept| kept.visitor.as_ref() == visitor && is_of_service(&kept.task);
+        let kept = all.iter().position(is_own).map(|index| all.remove(index));
+        let logs_in = headers.get_all(AUTHORIZATION).iter().any(is_of_connection);
+        (logs_in || kept.is_some()).then(|| {
+            Box::new(Login {
+                logins: Arc::clone(self),
+                visitor: visitor.cloned(),
+                kept,
+            })
+        })
+    }
+}
+
+impl Login {
+    /// Keeps a connection for the next request of the client.
+    pub(crate) fn keep(self, task: Arc<Task>, link: Link) {
+        let mut all = lock(&self.logins.0);
+        if all.len() == KEPT_MAX {
+            all.remove(0);
+        }
+        all.push(Kept {
+            visitor: self.visitor,
+            task,
+            link,
+        });
+    }
+}
+
+fn is_of_connection(credentials: &HeaderValue) -> bool {
+    let mut words = credentials.as_bytes().split(u8::is_ascii_whitespace);
+    let scheme = words.find(|word| !word.is_empty()).unwrap_or_default();
+    ["ntlm", "negotiate", "kerberos"]
+        .iter()
+        .any(|name| scheme.eq_ignore_ascii_case(name.as_bytes()))
+}

@@ -1,0 +1,113 @@
+//! The PROXY protocol, with which a load balancer for TCP names the client before any byte of it.
+//!
+//! The header is optional, and only read from trusted proxies. Version 1 is a line such as
+//! `PROXY TCP4 192.0.2.7 203.0.113.1 5100 443`, and version 2 is binary.
+
+use ppp::{PartialResult as _, v1, v2};
+use std::net::IpAddr;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+/// Limit for a header. Those of cloud providers have about 100 bytes.
+const BYTES_MAX: usize = 4096;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Start {
+    Incomplete,
+    Invalid,
+    /// The first `length` bytes are the header, if there is one. Health checks name no client.
+    Complete {
+        client: Option<IpAddr>,
+        length: usize,
+    },
+}
+
+/// Returns the client if a header names it, and the bytes that were read after the header. `None` closes the
+/// connection.
+pub(crate) async fn read(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Option<(Option<IpAddr>, Vec<u8>)> {
+    let mut bytes = Vec::with_capacity(512);
+    while bytes.len() < BYTES_MAX && stream.read_buf(&mut bytes).await.ok()? > 0 {
+        match parse(&bytes) {
+            Start::Incomplete => {}
+            Start::Invalid => break,
+            Start::Complete { client, length } => return Some((client, bytes.split_off(length))),
+        }
+    }
+    None
+}
+
+fn parse(bytes: &[u8]) -> Start {
+    let can_begin_with = |prefix: &[u8]| bytes.iter().zip(prefix).all(|(a, b)| a == b);
+    let (client, length) = if can_begin_with(v2::PROTOCOL_PREFIX) {
+        let header = match v2::Header::try_from(bytes) {
+            Ok(header) => header,
+            Err(error) if error.is_incomplete() => return Start::Incomplete,
+            Err(_) => return Start::Invalid,
+        };
+        let client = match (header.command, header.addresses) {
+            (v2::Command::Proxy, v2::Addresses::IPv4(ends)) => Some(ends.source_address.into()),
+            (v2::Command::Proxy, v2::Addresses::IPv6(ends)) => Some(ends.source_address.into()),
+            _ => None,
+        };
+        (client, header.len())
+    } else if can_begin_with(b"PROXY ") {
+        let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
+            return Start::Incomplete;
+        };
+        let client = match v1::Header::try_from(&bytes[..=end]).map(|header| header.addresses) {
+            Ok(v1::Addresses::Tcp4(ends)) => Some(ends.source_address.into()),
+            Ok(v1::Addresses::Tcp6(ends)) => Some(ends.source_address.into()),
+            Ok(v1::Addresses::Unknown) => None,
+            Err(_) => return Start::Invalid,
+        };
+        (client, end + 1)
+    } else {
+        (None, 0)
+    };
+    Start::Complete { client, length }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+    const HEADERS: [(&[u8], Option<&str>); 5] = [
+        (b"PROXY TCP4 192.0.2.7 10.0.0.1 5100 80\r\n", Some("192.0.2.7")),
+        (b"PROXY TCP6 2001:db8::7 ::1 5100 80\r\n", Some("2001:db8::7")),
+        (b"PROXY UNKNOWN\r\n", None),
+        (b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0", None),
+        (
+            b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x10\xc0\0\x02\x07\x0a\0\0\x01\x13\xec\0\x50\xea\0\x01x",
+            Some("192.0.2.7"),
+        ),
+    ];
+
+    #[test]
+    fn headers_can_arrive_byte_by_byte() {
+        for (header, client) in HEADERS {
+            for end in 1..header.len() {
+                assert_eq!(parse(&header[..end]), Start::Incomplete, "{client:?} {end}");
+            }
+            let expected = Start::Complete {
+                client: client.map(|text| text.parse().unwrap()),
+                length: header.len(),
+            };
+            assert_eq!(parse(&[header, b"\x16\xff"].concat()), expected);
+        }
+        assert_eq!(parse(b"PROXY TCP4 nonsense\r\n"), Start::Invalid);
+    }
+
+    #[test]
+    fn damaged_headers_end_within_their_bytes() {
+        let mut random = StdRng::seed_from_u64(1);
+        for (header, _) in HEADERS.repeat(2000) {
+            let mut bytes = header.to_vec();
+            bytes[random.random_range(..header.len())] = random.random();
+            if let Start::Complete { length, .. } = parse(&bytes) {
+                assert!(length <= bytes.len());
+            }
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The needs of real applications and their clients.
+
+use crate::client::{get, has, header, read, send, write};
+use crate::node::{service, task};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
+
+#[tokio::test]
+async fn login_of_a_connection_stays_with_its_client() {
+    let mut node = node!();
+    node.table.trusted_proxies.push("127.0.0.1/32".into());
+    node.change(|service| service.tasks.push(task(3))).await;
+    // The port from which the task sees a request.
+    let port = async |client: &mut TcpStream, headers: &str| {
+        write(
+            client,
+            &format!("GET / HTTP/1.1\nhost: a.test\n{headers}\n"),
+        )
+        .await;
+        header(&read(client, Some("bytes")).await, "peer")
+            .unwrap()
+            .to_owned()
+    };
+    for scheme in ["NTLM", "negotiate"] {
+        let mut user = send("").await;
+        let own = port(&mut user, &format!("authorization: {scheme} abc\n")).await;
+        for _ in 0..10 {
+            assert_ne!(port(&mut send("").await, "").await, own);
+            assert_ne!(port(&mut user, "x-forwarded-for: 192.0.2.7\n").await, own);
+            assert_eq!(port(&mut user, "").await, own);
+        }
+    }
+}
+
+#[tokio::test]
+async fn task_decides_about_an_upload() {
+    let mut node = node!();
+    let head = "PUT / HTTP/1.1\nhost: a.test\nexpect: 100-continue\ncontent-length: 2\n\n";
+    let mut client = send(head).await;
+    has(&read(&mut client, Some("\r\n\r\n")).await, "1.1 100");
+    write(&mut client, "hi").await;
+    has(&read(&mut client, Some("bytes")).await, " 2 bytes");
+
+    let listener = TcpListener::bind("127.0.1.1:9").await.unwrap();
+    node.change(|service| service.routes[0].port = 9).await;
+    let refuse = async || {
+        let mut stream = listener.accept().await.unwrap().0;
+        read(&mut stream, Some("\n")).await;
+        write(&mut stream, "HTTP/1.1 413 No\ncontent-length: 3\n\nend").await;
+    };
+    let mut client = send(head).await;
+    let (response, ()) = tokio::join!(read(&mut client, Some("end")), refuse());
+    assert!(response.starts_with("HTTP/1.1 413"), "{response}");
+
+    let body = vec![b'\n'; 8 << 20];
+    for _ in 0..20 {
+        let mut client = send("PUT / HTTP/1.1\nhost: a.test\ncontent-length: 8388608\n\n").await;
+        let (mut reader, mut writer) = client.split();
+        let (response, ..) = tokio::join!(
+            read(&mut reader, Some("end")),
+            refuse(),
+            writer.write_all(&body)
+        );
+        has(&response, "1.1 413");
+    }
+}
+
+#[tokio::test]
+async fn client_that_closes_its_sending_side_gets_its_response() {
+    let _node = node!();
+    for rest in ["1.0\n\n", "1.1\nconnection: close\ncontent-length: 2\n\nhi"] {
+        let mut client = send(&format!("POST http://a.test/ HTTP/{rest}")).await;
+        client.shutdown().await.unwrap();
+        has(&read(&mut client, None).await, " 200 OK");
+    }
+}
+
+#[tokio::test]
+async fn task_learns_the_prefix_and_the_port() {
+    let mut node = node!();
+    node.table.services.push(service("a.test", "/app", 2));
+    node.table.services[2].routes[0].strip = true;
+    node.apply().await;
+    let seen = get("a.test:8000/app/./x", "x-forwarded-prefix: /forged\n").await;
+    for part in [
+        "\n/./x {",
+        "x-forwarded-prefix: /app",
+        "x-forwarded-port: 8000",
+        "x-real-ip: 127.0.0.1",
+    ] {
+        has(&seen, part);
+    }
+    assert!(!get("/", "").await.contains("prefix"));
+}
+
+#[tokio::test]
+async fn route_for_challenges_comes_before_the_proxy() {
+    let mut node = node!();
+    node.table
+        .services
+        .push(service("s.test", "/.well-known/acme-challenge", 2));
+    node.apply().await;
+    let target = "s.test/.well-known/acme-challenge/a";
+    has(&get(target, "").await, "task: 2");
+    node.table.services[2].tasks.clear();
+    node.apply().await;
+    has(&get(target, "").await, "\na.print");
+}

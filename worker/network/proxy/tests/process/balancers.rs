@@ -1,0 +1,126 @@
+//! The proxy behind the load balancer of a cloud, or a CDN.
+
+use crate::client::{full, get, has, header, raw, read};
+use crate::node::{Node, service, task};
+use http::Request;
+use proxy_client::Certificate;
+use rustls::version::TLS13;
+use std::collections::BTreeSet;
+use tokio::io::AsyncWriteExt as _;
+
+const PREAMBLE: &str = "PROXY TCP4 192.0.2.7 127.0.0.1 5100 80\n";
+
+async fn trust(node: &mut Node) {
+    node.table.trusted_proxies.push("127.0.0.1/32".into());
+    node.apply().await;
+}
+
+#[tokio::test]
+async fn health_path_needs_no_host() {
+    let _node = node!();
+    has(
+        &get("10.0.0.1/.well-known/swarm-health", "").await,
+        "1.1 200",
+    );
+    has(
+        &raw("GET /.well-known/swarm-health HTTP/1.0\n\n").await,
+        " 200 ",
+    );
+}
+
+#[tokio::test]
+async fn https_that_ends_at_a_trusted_proxy_is_not_redirected() {
+    let mut node = node!();
+    let headers = "x-forwarded-proto: https\nx-forwarded-for: 192.0.2.7:5100\n";
+    has(&get("s.test/", headers).await, "1.1 308");
+    trust(&mut node).await;
+    let seen = get("s.test/", headers).await;
+    for part in [
+        "proto: https",
+        "x-forwarded-port: 443",
+        "x-real-ip: 192.0.2.7",
+    ] {
+        has(&seen, part);
+    }
+    has(
+        &get("s.test/", "x-forwarded-proto: http\n").await,
+        "1.1 308",
+    );
+}
+
+#[tokio::test]
+async fn only_trusted_proxies_name_the_client_before_its_bytes() {
+    let mut node = node!();
+    let request = "GET / HTTP/1.0\nhost: a.test\nx-forwarded-for: forged\n\n";
+    has(&raw(&format!("{PREAMBLE}{request}")).await, " 400 ");
+    trust(&mut node).await;
+    has(
+        &raw(&format!("{PREAMBLE}{request}")).await,
+        "x-forwarded-for: 192.0.2.7,",
+    );
+    assert!(
+        !raw(&format!("{PREAMBLE}{request}"))
+            .await
+            .contains("forged")
+    );
+    assert_eq!(raw(&format!("PROXY nonsense\n{request}")).await, "");
+}
+
+#[tokio::test]
+async fn handshake_without_a_name_serves_the_hosts_with_tls() {
+    let mut node = node!();
+    trust(&mut node).await;
+    for (host, expected) in [("s.test", "x-real-ip: 192.0.2.7"), ("a.test", " 421 ")] {
+        let first = PREAMBLE.replace('\n', "\r\n");
+        let stream = node.handshake(&TLS13, |config| config.enable_sni = false, first.as_bytes());
+        let mut stream = stream.await.unwrap();
+        let request = format!("GET / HTTP/1.0\r\nhost: {host}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        has(&read(&mut stream, None).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn connection_serves_all_hosts_of_its_certificate() {
+    let mut node = node!();
+    let other = rcgen::generate_simple_self_signed([]).unwrap();
+    let other = (other.cert.pem() + &other.signing_key.serialize_pem()).into();
+    for (host, pem) in [
+        ("t.test", node.keys.certificates[0].pem.clone()),
+        ("u.test", other),
+    ] {
+        let mut routed = service(host, "", 1);
+        routed.routes[0].tls = true;
+        node.table.services.push(routed);
+        node.keys.certificates.push(Certificate {
+            host: host.into(),
+            pem,
+        });
+    }
+    node.proxy.set_keys(node.keys.clone()).await;
+    node.apply().await;
+    let mut client = node.http2().await;
+    for (url, status) in [("https://t.test/", 200), ("https://u.test/", 421)] {
+        let request = Request::get(url).body(full("")).unwrap();
+        assert_eq!(client.send_request(request).await.unwrap().status(), status);
+    }
+}
+
+#[tokio::test]
+async fn affinity_ignores_the_port_of_a_forwarded_address() {
+    let mut node = node!();
+    node.table.services[0].hashes_source = true;
+    node.table.services[0].tasks.push(task(3));
+    trust(&mut node).await;
+    let mut tasks = BTreeSet::new();
+    for number in 1..20 {
+        let task_of = async |client: String| {
+            let response = get("/", &format!("x-forwarded-for: {client}\n")).await;
+            header(&response, "task").unwrap().to_owned()
+        };
+        let plain = task_of(format!("2001:db8::{number}")).await;
+        assert_eq!(task_of(format!("[2001:db8::{number}]:5100")).await, plain);
+        tasks.insert(task_of(format!("192.0.2.{number}:5100")).await);
+    }
+    assert_eq!(tasks.len(), 2);
+}

@@ -56,12 +56,8 @@ pub(crate) fn postponed_stops(
     if view.starts_new_first() || !view.revision.has_others() {
         return BTreeSet::new();
     }
-    let is_starting = |task: &Task| {
-        !view.is_dirty(task)
-            && task.desired_state == TaskState::Running
-            && view.can_continue(task)
-            && !view.runs(task)
-    };
+    let is_starting =
+        |task: &Task| !view.is_dirty(task) && view.can_continue(task) && !view.runs(task);
     let mut overlapping = vec![];
     let mut down = 0;
     for (key, slot) in filled {

@@ -489,6 +489,7 @@ impl Seen {
         if visitors.sole == Some(version(&service.spec.task))
             && is_good(&service.spec.task)
             && visitors.is_settled
+            && service.open_trial().is_none_or(|trial| trial.share == 100)
         {
             self.oldest_allowed = oldest;
         }

@@ -37,7 +37,10 @@ const INTERNAL: &[(&str, &[&str])] = &[
         &["swarm-types", "swarm-syntax", "swarm-dockerfile"],
     ),
     ("swarm-identity", &["swarm-types", "swarm-files"]),
-    ("swarm-transport", &["swarm-types", "swarm-identity"]),
+    (
+        "swarm-transport",
+        &["swarm-types", "swarm-identity", "swarm-background"],
+    ),
     (
         "swarm-raft",
         &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"],
@@ -65,6 +68,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
     (
         "swarm-registry",
         &[
+            "swarm-background",
             "swarm-types",
             "swarm-oci",
             "swarm-files",
@@ -128,7 +132,12 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-proxy-client", &["swarm-fd-socket", "swarm-failure"]),
     (
         "swarm-proxy",
-        &["swarm-proxy-client", "swarm-fd-socket", "swarm-failure"],
+        &[
+            "swarm-proxy-client",
+            "swarm-fd-socket",
+            "swarm-failure",
+            "swarm-tls-client",
+        ],
     ),
     // One crate for each side of a node; the others are shared ground.
     (

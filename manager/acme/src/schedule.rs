@@ -115,3 +115,38 @@ pub(crate) fn record_window(
         now.plus(6 * HOUR)
     };
 }
+
+#[cfg(test)]
+mod tests {
+    use types::certificate::Issued;
+
+    use super::*;
+
+    #[test]
+    fn short_certificates_get_many_attempts_before_they_expire() {
+        let start = Timestamp::default().plus(DAY);
+        let mut certificate = Certificate {
+            id: types::CertificateId::from_number(1),
+            meta: types::Meta::default(),
+            host: "a.test".into(),
+            directory: String::new(),
+            addresses: [].into(),
+            issued: Some(Issued {
+                pem: types::SecretBytes::default(),
+                not_before: start,
+                not_after: start.plus(DAY),
+                renew_at: start,
+                ask_at: start,
+                directory: String::new(),
+            }),
+            order: None,
+            failures: Failures::default(),
+        };
+        let mut now = start;
+        for _ in 0..10 {
+            record_failure(&mut certificate, String::new(), Timestamp::default(), now);
+            now = certificate.failures.next_at;
+        }
+        assert!(now.since(start) < 5 * HOUR, "{now}");
+    }
+}

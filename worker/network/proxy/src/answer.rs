@@ -1,7 +1,7 @@
 //! Answers a request: with a refusal, a redirect, a challenge's solution or the response of a task.
 
 use crate::activity::OpenRequest;
-use crate::body::{Download, Upload};
+use crate::body::Download;
 use crate::exchange::Outgoing;
 use crate::forward::Forward;
 use crate::hash::hash_address;
@@ -12,6 +12,7 @@ use crate::routes::{Host, Route, Routes};
 use crate::state::State;
 use crate::target;
 use crate::trial::{self, Decision};
+use crate::upload::Upload;
 use http::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, LOCATION, TRANSFER_ENCODING, UPGRADE,
 };

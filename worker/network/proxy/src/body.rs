@@ -1,46 +1,20 @@
-//! The bodies of requests and responses, which pass frame by frame.
+//! The body of a response, which passes frame by frame.
 
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
-use crate::headers;
 use crate::link::Link;
 use crate::lock::lock;
 use crate::login::Login;
-use crate::refusal::Refusal;
 use crate::task::{Load, Task};
+use crate::upload::{Progress, Stage};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Request, Response, StatusCode, Version};
+use http::{HeaderMap, Response};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
-use tokio::sync::{Notify, SemaphorePermit};
-
-/// Time after which the body follows although the task has not answered `Expect`. curl and Go wait as long.
-const CONTINUE_WAIT: Duration = Duration::from_secs(1);
-
-/// The body of a request. The default is empty.
-#[derive(Default)]
-pub(crate) struct Upload {
-    body: Option<(Incoming, Progress)>,
-    is_http2: bool,
-    /// Completes when the task wants the body. hyper tells the client to continue when that is first read.
-    consent: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
-}
-
-/// The stage of an upload, and when it last advanced.
-pub(crate) type Progress = Arc<Mutex<(Stage, Instant)>>;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    AwaitsClient,
-    AwaitsTask,
-    Complete,
-    /// The client has aborted it, or sent invalid bytes.
-    Broken,
-}
+use tokio::sync::SemaphorePermit;
 
 /// The body of a response, with everything that the request occupies.
 #[derive(Default)]
@@ -62,94 +36,6 @@ pub(crate) struct Source {
     pub(crate) load: Load,
     pub(crate) upload: Option<Progress>,
     pub(crate) login: Option<Box<Login>>,
-}
-
-impl Upload {
-    pub(crate) fn new(body: Incoming, version: Version) -> Self {
-        let progress = || Arc::new(Mutex::new((Stage::AwaitsTask, Instant::now())));
-        Self {
-            body: (!body.is_end_stream()).then(|| (body, progress())),
-            is_http2: version == Version::HTTP_2,
-            consent: None,
-        }
-    }
-
-    /// Holds back the body of a request until the task has answered with `100 Continue`.
-    pub(crate) fn await_consent(request: &mut Request<Self>) {
-        let sender = Arc::new(Notify::new());
-        let receiver = Arc::clone(&sender);
-        hyper::ext::on_informational(request, move |response| {
-            if response.status() == StatusCode::CONTINUE {
-                sender.notify_one();
-            }
-        });
-        request.body_mut().consent = Some(Box::pin(async move {
-            // Servers may ignore the header.
-            let _ = tokio::time::timeout(CONTINUE_WAIT, receiver.notified()).await;
-        }));
-    }
-
-    /// `None` for an empty body.
-    pub(crate) fn progress(&self) -> Option<Progress> {
-        self.body.as_ref().map(|(_, progress)| Arc::clone(progress))
-    }
-}
-
-impl Body for Upload {
-    type Data = Bytes;
-    type Error = Refusal;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Refusal>>> {
-        if let Some(consent) = &mut self.consent {
-            ready!(consent.as_mut().poll(cx));
-            self.consent = None;
-        }
-        let is_http2 = self.is_http2;
-        let Some((body, progress)) = &mut self.body else {
-            return Poll::Ready(None);
-        };
-        let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
-            lock(progress).0 = Stage::AwaitsClient;
-            return Poll::Pending;
-        };
-        let (stage, frame) = match frame {
-            Some(Ok(mut frame)) => {
-                if let Some(trailers) = frame.trailers_mut() {
-                    headers::rewrite_trailers(trailers);
-                }
-                // With HTTP/1, hyper asks for nothing after the announced length.
-                let is_last = frame.is_trailers()
-                    || body.is_end_stream()
-                    || body.size_hint().exact() == Some(0);
-                (
-                    if is_last {
-                        Stage::Complete
-                    } else {
-                        Stage::AwaitsTask
-                    },
-                    Some(Ok(frame)),
-                )
-            }
-            // hyper also reports a reset with the code NO_ERROR as the end.
-            None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
-            None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::Body))),
-        };
-        *lock(progress) = (stage, Instant::now());
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_none()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body
-            .as_ref()
-            .map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
-    }
 }
 
 impl Download {

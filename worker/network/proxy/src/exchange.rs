@@ -1,6 +1,6 @@
 //! Sends a request to one task, and waits for the headers of its response.
 
-use crate::body::{Download, Progress, Source, Stage, Upload};
+use crate::body::{Download, Source};
 use crate::headers;
 use crate::link::{Link, SILENCE_MAX};
 use crate::lock::lock;
@@ -8,6 +8,7 @@ use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
+use crate::upload::{Progress, Stage, Upload};
 use http::header::{CONNECTION, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::uri::Scheme;

@@ -1,6 +1,6 @@
 //! Gets a response from the tasks of a route, and counts it.
 
-use crate::body::{Download, Progress, Stage, Tally, Upload};
+use crate::body::{Download, Tally};
 use crate::counters::Counters;
 use crate::exchange::{Failure, Outgoing};
 use crate::headers::SHADOW;
@@ -10,6 +10,7 @@ use crate::routes::Route;
 use crate::state::State;
 use crate::task::Task;
 use crate::trial::Decision;
+use crate::upload::{Progress, Stage, Upload};
 use http::header::UPGRADE;
 use http::{HeaderValue, Method, Response, StatusCode};
 use hyper::body::Body;

@@ -29,3 +29,4 @@ pub mod target;
 mod task;
 mod tls;
 pub mod trial;
+mod upload;

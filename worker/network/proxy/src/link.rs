@@ -3,9 +3,9 @@
 //! It carries one request at a time, also with HTTP/2. So a client that reads slowly or resets its
 //! streams cannot disturb others, and a task's limit on streams does not matter.
 
-use crate::body::Upload;
 use crate::headers;
 use crate::lock::lock;
+use crate::upload::Upload;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};

@@ -11,6 +11,7 @@ use store::{Action, Propose};
 use types::cluster::REPLACE_AFTER_DEFAULT;
 use types::cluster::{ClusterLock, RootCaState};
 use types::feature_level::{INITIAL_LEVEL, cluster_level};
+use types::network::{PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION};
 use types::node::{Availability, ManagerStatus, NodeCertificate, NodeStatus};
 use types::{
     Cluster, ClusterId, ClusterSpec, Meta, Network, NetworkId, NetworkSpec, Node, NodeId, NodeRole,
@@ -170,6 +171,11 @@ fn ingress(encrypted: bool, system: &System) -> Network {
             encrypted,
             // Clients of both address families see their own address.
             ipv6: true,
+            options: [(
+                PROXY_ADDRESS_OPTION.to_owned(),
+                PROXY_ADDRESS_DEFAULT.to_owned(),
+            )]
+            .into(),
             ..NetworkSpec::default()
         },
         subnets: vec![],

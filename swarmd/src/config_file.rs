@@ -16,6 +16,8 @@ pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
 /// Docker keeps this file in its `data-root`.
 const DOCKER_FILE: &str = "engine-id";
 
+const SUBORDINATE_IDS: &str = "/etc/subuid";
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ConfigFile {
     /// Options that the command line and the environment do not have.
@@ -120,6 +122,9 @@ impl ConfigFile {
         if key == "hosts" {
             values = self.socket_of(values).into_iter().map(Some).collect();
         }
+        if key == "default-network-opts" {
+            values = self.network_options(value).into_iter().map(Some).collect();
+        }
         if !values.is_empty() && given_value(command, given, option).is_some() {
             self.ignore(key, &format!("{option} is given"));
             return Ok(());
@@ -161,6 +166,23 @@ impl ConfigFile {
         socket
     }
 
+    /// The supported ones of Docker's options for new networks, which it lists by driver.
+    fn network_options(&mut self, drivers: &Value) -> Vec<String> {
+        let mut supported = vec![];
+        for (driver, options) in drivers.as_object().into_iter().flatten() {
+            for option in daemon_json::values(options).into_iter().flatten() {
+                let option = format!("{driver}={option}");
+                match worker::BridgeDefaults::parse_option(&option) {
+                    Ok(_) => supported.push(option),
+                    Err(problem) => {
+                        self.ignore(&format!("default-network-opts: {option}"), &problem)
+                    }
+                }
+            }
+        }
+        supported
+    }
+
     fn ignore(&mut self, key: &str, reason: &str) {
         self.ignored.push(Ignored {
             key: key.to_owned(),
@@ -197,8 +219,24 @@ fn translate(key: &str, value: String) -> Result<String, String> {
         ("data-root", _) if Path::new(&value).join(DOCKER_FILE).exists() => Err(format!(
             "{value:?} is Docker's directory: use another one, because images and volumes are not shared"
         )),
+        ("userns-remap", _) if value.starts_with(char::is_alphabetic) && value != "default" => {
+            let ranges = std::fs::read_to_string(SUBORDINATE_IDS).unwrap_or_default();
+            range_of_user(&ranges, &value).ok_or_else(|| {
+                format!("{SUBORDINATE_IDS} has no range for {value:?}: use default or START:COUNT")
+            })
+        }
         _ => Ok(value),
     }
+}
+
+/// The IDs for Docker's `USER[:GROUP]`. Docker creates the user `dockremap` itself for `default`.
+fn range_of_user(ranges: &str, owner: &str) -> Option<String> {
+    let user = owner.split(':').next()?;
+    let own = ranges
+        .lines()
+        .find_map(|line| line.trim().strip_prefix(user)?.strip_prefix(':'));
+    own.or((user == "dockremap").then_some("default"))
+        .map(str::to_owned)
 }
 
 /// The first value of an option on the command line or in the environment.
@@ -212,4 +250,17 @@ fn given_value(command: &Command, given: &ArgMatches, option: &str) -> Option<St
         .value_source(id)
         .filter(|source| *source != ValueSource::DefaultValue)?;
     Some(given.get_raw(id)?.next()?.to_string_lossy().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_stand_for_their_subordinate_ids() {
+        let range = |owner| range_of_user("webmaster:1:2\nweb:165536:65536\n", owner);
+        assert_eq!(range("web:users").unwrap(), "165536:65536");
+        assert_eq!(range("dockremap").unwrap(), "default");
+        assert_eq!(range("alice"), None);
+    }
 }

@@ -133,6 +133,14 @@ struct Arguments {
     #[arg(long)]
     no_firewall_integration: bool,
 
+    /// Address at which containers on the default bridge publish ports that have none [default: all]
+    #[arg(long, value_name = "IP")]
+    ip: Option<std::net::IpAddr>,
+
+    /// Option that new bridge networks of this node get unless they set it; repeatable
+    #[arg(long = "default-network-opt", value_name = "bridge=KEY=VALUE", value_parser = worker::BridgeDefaults::parse_option)]
+    default_network_options: Vec<(String, String)>,
+
     /// Registry that may use HTTP or an unknown certificate: HOST[:PORT] or a subnet; repeatable
     #[arg(long = "insecure-registry", value_name = "REGISTRY")]
     insecure_registries: Vec<String>,
@@ -142,7 +150,7 @@ struct Arguments {
     registry_mirrors: Vec<String>,
 
     /// Address for Prometheus metrics and health checks, such as 127.0.0.1:9323 [default: none]
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     metrics_addr: Option<SocketAddr>,
 
     /// Log filter: LEVEL or TARGET=LEVEL,...
@@ -365,6 +373,10 @@ impl Arguments {
                 } else {
                     worker::FirewallIntegration::On
                 },
+                bridge_defaults: worker::BridgeDefaults {
+                    address: self.ip.filter(|address| !address.is_unspecified()),
+                    options: self.default_network_options.into_iter().collect(),
+                },
                 resources: NodeResources::parse(&self.generic_resources)
                     .map_err(|problem| anyhow!("--node-generic-resource {problem}"))?,
                 log_driver,
@@ -442,6 +454,15 @@ async fn serve(options: Options) -> anyhow::Result<()> {
 #[path = "../../tests/released/commands.rs"]
 mod released;
 
+/// Reads an address as Docker does: it can have a name, and without a host it means all addresses.
+fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    let all = if text.starts_with(':') { "0.0.0.0" } else { "" };
+    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{all}{text}"));
+    let found = found.map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
+    let first = found.min_by_key(SocketAddr::is_ipv6);
+    first.ok_or_else(|| "the host has no address".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -472,6 +493,8 @@ mod tests {
             (r#""log-opts": {"max-size": "1m"}"#, "", "--log-opt=max-size=1m", ""),
             (r#""log-opts": {"max-size": "1m"}"#, "--log-driver none", "", "log-opts"),
             (r#""hosts": ["fd://", "unix:///run/d.sock"]"#, "", "--docker-socket=/run/d.sock", "hosts: fd://"),
+            (r#""ip": "127.0.0.1", "metrics-addr": "localhost:9323""#, "", "--ip=127.0.0.1 --metrics-addr=localhost:9323", ""),
+            (r#""default-network-opts": {"bridge": {"mtu": "1400", "x": "1"}}"#, "", "--default-network-opt=bridge=mtu=1400", "default-network-opts: bridge=x=1"),
             (r#""bip": "10.0.0.1/24", "typo": 1"#, "", "", "bip typo"),
         ];
         for (settings, given, options, ignored) in table {

@@ -103,6 +103,7 @@ pub enum EngineChoice {
         wireguard: Wireguard,
         /// Whether the daemon adds its interfaces to the firewall of the host.
         firewall: worker::FirewallIntegration,
+        bridge_defaults: worker::BridgeDefaults,
         /// Generic resources of the node, such as GPUs.
         resources: NodeResources,
         /// Log driver of tasks without their own.
@@ -140,6 +141,7 @@ impl EngineChoice {
                 key_period,
                 wireguard,
                 firewall,
+                bridge_defaults,
                 resources,
                 log_driver,
             } => EngineOptions {
@@ -154,6 +156,7 @@ impl EngineChoice {
                 volumes: volumes.clone(),
                 wireguard,
                 firewall,
+                bridge_defaults,
                 engine_labels,
                 resources,
                 log_driver,

@@ -61,6 +61,7 @@ pub struct EngineOptions {
     /// The implementation that encrypts networks.
     pub wireguard: Wireguard,
     pub firewall: network_services::FirewallIntegration,
+    pub bridge_defaults: network_services::BridgeDefaults,
     pub engine_labels: Labels,
     /// Generic resources of the node, such as GPUs.
     pub resources: NodeResources,
@@ -93,6 +94,7 @@ impl Engine {
             key_timing: options.key_timing,
             wireguard: options.wireguard,
             firewall: options.firewall,
+            bridge_defaults: options.bridge_defaults,
             events: options.events.clone(),
         };
         let networks = Networks::open(networks, tasks);

@@ -3,15 +3,16 @@
 use std::io::{self, Read};
 
 use serde_json::{Map, Value};
-use types::text_file::without_mark;
+use types::text_file::decode;
 
 const BYTES_MAX: u64 = 1 << 20;
 
 /// Settings and the options of `swarmd` that take the same values.
-const OPTIONS: [(&str, &str); 12] = [
+const OPTIONS: [(&str, &str); 13] = [
     ("cgroup-parent", "--cgroup-parent"),
     ("group", "--group"),
     ("insecure-registries", "--insecure-registry"),
+    ("ip", "--ip"),
     ("labels", "--engine-label"),
     ("log-driver", "--log-driver"),
     ("log-format", "--log-format"),
@@ -24,7 +25,7 @@ const OPTIONS: [(&str, &str); 12] = [
 ];
 
 /// Settings whose options of `swarmd` take other values, with the difference.
-const ADAPTED: [(&str, (&str, &str)); 4] = [
+const ADAPTED: [(&str, (&str, &str)); 5] = [
     (
         "data-root",
         (
@@ -33,6 +34,10 @@ const ADAPTED: [(&str, (&str, &str)); 4] = [
         ),
     ),
     ("debug", ("--log", "debug")),
+    (
+        "default-network-opts",
+        ("--default-network-opt", "bridge=KEY=VALUE"),
+    ),
     (
         "hosts",
         (
@@ -133,11 +138,11 @@ pub enum Meaning {
 
 /// Reads the settings. An empty file has none.
 pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
-    let mut text = String::new();
-    if file.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
+    let mut bytes = vec![];
+    if file.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
         return Err(io::Error::other(format!("it exceeds {BYTES_MAX} bytes")));
     }
-    match without_mark(&text).trim_end() {
+    match decode(&bytes).map_err(io::Error::other)?.trim_end() {
         "" => Ok(Map::new()),
         text => Ok(serde_json::from_str(text)?),
     }

@@ -23,8 +23,13 @@ pub fn lines(
     local: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, (usize, String)> {
     let mut variables = vec![];
-    for (index, line) in without_mark(text).lines().enumerate() {
-        let line = line.trim_start();
+    let line_end = if text.contains('\n') { '\n' } else { '\r' };
+    for (index, line) in without_mark(text).split(line_end).enumerate() {
+        let line = line.trim_start().trim_end_matches('\r');
+        if line.contains('\r') {
+            let problem = "it contains a carriage return: save the file with one kind of line end";
+            return Err((index + 1, problem.to_owned()));
+        }
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -64,6 +69,14 @@ mod tests {
 
     fn local(name: &str) -> Option<String> {
         (name == "HOME").then(|| "/root".to_owned())
+    }
+
+    #[test]
+    fn lines_are_never_merged() {
+        for text in ["A=1\rB=2\r", "A=1\r\r\nB=2", "\u{feff}#\rA=1\rB=2"] {
+            assert_eq!(lines(text, local).unwrap(), ["A=1", "B=2"], "{text:?}");
+        }
+        assert_eq!(lines("A=1\n# B\rC=3\n", local).unwrap_err().0, 2);
     }
 
     #[test]

@@ -68,10 +68,20 @@ pub struct LostImage {
     pub hostname: String,
 }
 
-/// The command that lets tasks start without these volumes of a removed node.
+/// The command that lets tasks start without these volumes, which were lost with a node or its disk.
 #[must_use]
 pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
     format!("swarmctl node abandon {node} {}", volumes.join(" "))
+}
+
+/// The ways to continue after a node has returned without a volume.
+#[must_use]
+pub fn missing_volume_remedy(node: &crate::Node, volume: &str) -> String {
+    format!(
+        "mount its disk and restart swarmd, restore a backup with `swarmctl volume import --node NODE {volume} FILE`, \
+         or start without the data after `{}`",
+        abandon_command(node.id, &[volume])
+    )
 }
 
 /// The value of [`ClusterSpec::replace_after`] in a new cluster.

@@ -6,8 +6,8 @@
 //! must not apply any changes. Tasks only run on nodes that support all of their options.
 //!
 //! Hints need no level, because a manager that loses them only behaves as its version always does: the
-//! default of `replace_after`, `is_unreachable` and `name` of a node, `imported_at` of its volumes, `timeout_factor`,
-//! `lost_volumes` and `lost_images` of the cluster,
+//! default of `replace_after`, `is_unreachable`, `name`, `missing_volumes`, `volume_drivers` and `public_addresses` of a node,
+//! `imported_at` of its volumes, `timeout_factor`, `lost_volumes` and `lost_images` of the cluster,
 //! the `spelling` of a service, `credentials` and `removed` of the previous objects of a stack, the
 //! `deployment` and the history of both, the `rollout` of a service, `first_stable_version` of its trial, and `routes`
 //! and `listen_timeout` of a task.
@@ -31,11 +31,14 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 6 | trials, autoscaling, rebalancing |
 /// | 7 | routes, their certificates, and the trials and autoscaling that count requests |
 /// | 8 | own AppArmor profiles, bandwidth limits, verification of local images |
-/// | 9 | services that exchange routes in one transaction |
+/// | 9 | services that exchange routes in one transaction, networks with a configuration of each node |
 pub const FEATURE_LEVEL: u32 = 9;
 
 /// The feature level of managers that check routes at the end of a transaction.
 pub const ROUTE_EXCHANGE_LEVEL: u32 = 9;
+
+/// The feature level of managers that accept a network whose configuration only the nodes have.
+pub const NODE_CONFIG_LEVEL: u32 = 9;
 
 /// The feature level that managers need to store the setting, and nodes to verify local images.
 pub const LOCAL_TRUST_LEVEL: u32 = 8;

@@ -43,6 +43,21 @@ pub const PORTS_DYNAMIC: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 /// Seconds for which clients may cache the addresses of tasks. A stopping task serves for longer.
 pub const TASK_DNS_TTL_SECS: u32 = 1;
 
+/// Option of the ingress network: the address from which tasks see the requests of routes.
+pub const PROXY_ADDRESS_OPTION: &str = "swarm.proxy-address";
+
+/// Its value in a new swarm. By default, applications accept forwarding headers from private addresses only.
+pub const PROXY_ADDRESS_DEFAULT: &str = "192.168.255.254";
+
+impl NetworkSpec {
+    /// The value of [`PROXY_ADDRESS_OPTION`]. Without one, tasks see the gateway of the ingress network.
+    #[must_use]
+    pub fn proxy_address(&self) -> Option<std::net::Ipv4Addr> {
+        let address: std::net::Ipv4Addr = self.options.get(PROXY_ADDRESS_OPTION)?.parse().ok()?;
+        (self.ingress && address.is_private()).then_some(address)
+    }
+}
+
 /// A network of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

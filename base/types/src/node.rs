@@ -37,6 +37,14 @@ pub struct Node {
 }
 
 impl Node {
+    /// See [`NodeDescription::missing_volumes`].
+    #[must_use]
+    pub fn missing_volumes(&self) -> &[String] {
+        self.description
+            .as_ref()
+            .map_or(&[], |description| &description.missing_volumes)
+    }
+
     /// A worker that has not registered yet.
     #[must_use]
     pub fn new(id: NodeId) -> Self {
@@ -170,6 +178,15 @@ pub struct NodeDescription {
     /// Volumes on the node, at most [`NODE_VOLUMES_MAX`]. They determine where tasks can run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<NodeVolume>,
+    /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volume_drivers: Vec<String>,
+    /// The latest volumes that users have removed. Only the node sets it, and managers do not store it.
+    #[serde(skip)]
+    pub removed_volumes: Vec<String>,
+    /// Volumes of services that the node had, and has lost. Tasks wait for them. Only managers set it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_volumes: Vec<String>,
     /// Progress of the moves in which it takes part.
     #[serde(skip)]
     pub volume_moves: Vec<MoveReport>,
@@ -184,6 +201,23 @@ pub const NODE_IMAGES_MAX: usize = 256;
 
 /// Maximum number of volumes that a node reports.
 pub const NODE_VOLUMES_MAX: usize = 512;
+
+/// Maximum number of public addresses that a node reports.
+pub const PUBLIC_ADDRESSES_MAX: usize = 16;
+
+/// Whether an address is routed on the internet. Those for documentation count as such.
+#[must_use]
+pub fn is_public(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => {
+            // Carrier-grade NAT and Tailscale use 100.64.0.0/10.
+            let is_reserved =
+                matches!(address.octets(), [0 | 127 | 224.., ..] | [100, 64..128, ..]);
+            !(is_reserved || address.is_private() || address.is_link_local())
+        }
+        IpAddr::V6(address) => (0x2000..0x4000).contains(&address.segments()[0]),
+    }
+}
 
 /// Maximum number of subnets that a node reports.
 pub const MACHINE_SUBNETS_MAX: usize = 256;
@@ -230,6 +264,9 @@ pub struct NodeNetwork {
     /// Why its proxy does not serve all ports.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub proxy_problem: String,
+    /// Addresses of the machine that are routed on the internet, IPv4 first. At most [`PUBLIC_ADDRESSES_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub public_addresses: Vec<IpAddr>,
 }
 
 impl NodeNetwork {

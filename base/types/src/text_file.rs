@@ -8,3 +8,23 @@ pub const MARK: &str = "\u{feff}";
 pub fn without_mark(text: &str) -> &str {
     text.strip_prefix(MARK).unwrap_or(text)
 }
+
+/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it.
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    let from_utf16 = |number: fn([u8; 2]) -> u16| {
+        let (units, _) = bytes[2..].as_chunks::<2>();
+        let units: Vec<u16> = units.iter().copied().map(number).collect();
+        String::from_utf16(&units).map_err(|_| "it is not valid UTF-16".to_owned())
+    };
+    match bytes[..] {
+        [0xff, 0xfe, ..] => return from_utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => return from_utf16(u16::from_be_bytes),
+        _ => {}
+    }
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let before = &bytes[..error.valid_up_to()];
+        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
+        format!("line {line} is not valid UTF-8: save the file as UTF-8")
+    })?;
+    Ok(without_mark(text).to_owned())
+}

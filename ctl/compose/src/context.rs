@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use types::text_file::decode;
 
 use crate::dotenv;
 use crate::node::Map;
@@ -210,24 +211,4 @@ pub(crate) fn plain(path: &Path) -> PathBuf {
         }
     }
     plain
-}
-
-/// The text of a file. Programs on Windows can save it as UTF-16.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let from_utf16 = |number: fn([u8; 2]) -> u16| {
-        let (units, _) = bytes[2..].as_chunks::<2>();
-        let units: Vec<u16> = units.iter().copied().map(number).collect();
-        String::from_utf16(&units).map_err(|_| "it is not valid UTF-16".to_owned())
-    };
-    match bytes[..] {
-        [0xff, 0xfe, ..] => return from_utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => return from_utf16(u16::from_be_bytes),
-        _ => {}
-    }
-    let text = std::str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        format!("line {line} is not valid UTF-8: save the file as UTF-8")
-    })?;
-    Ok(types::text_file::without_mark(text).to_owned())
 }

@@ -1,6 +1,5 @@
 //! `swarmctl route`
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -99,19 +98,17 @@ impl Ls {
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
         if self.format.is_none() && !self.quiet && !list.proxies.is_empty() {
             output::text(format!("\nAddresses for DNS: {}", addresses(&list)))?;
-            if list.proxies.iter().filter_map(|it| it.addr).any(is_private) {
+            if !list
+                .proxies
+                .iter()
+                .filter_map(|it| it.addr)
+                .all(types::node::is_public)
+            {
                 output::line("Behind NAT or a load balancer, use its public address instead.")?;
             }
         }
         warn_of_proxies(&list);
         Ok(())
-    }
-}
-
-fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => address.is_private(),
-        IpAddr::V6(address) => address.is_unique_local(),
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use store::{Action, Kind, Object, ObjectId, PREDEFINED, State, TRANSACTION_ACTIONS_MAX};
+use types::feature_level::NODE_CONFIG_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::{Meta, Network, NetworkId, NetworkSpec, Node, ServiceId, address_conflict};
 
@@ -33,6 +34,18 @@ impl ControlApi {
     /// Fails if the spec is invalid, the name is in use, or a subnet overlaps with another network
     /// or with one that a machine uses.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<CreatedNetwork, Error> {
+        let state = self.state();
+        let source = spec.config_from.as_ref();
+        if source.is_some_and(|name| state.network_by_name(name).is_none()) {
+            validate::network_spec(&spec)?;
+            if self.check_level(NODE_CONFIG_LEVEL)? {
+                self.change_cluster(|cluster| {
+                    cluster.feature_level = cluster.feature_level.max(NODE_CONFIG_LEVEL);
+                    Ok(())
+                })
+                .await?;
+            }
+        }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
         let id = network.id;
         self.propose(vec![Action::Create(Object::from(network))])

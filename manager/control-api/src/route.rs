@@ -9,7 +9,8 @@ use std::time::Duration;
 use acme::schedule;
 use futures::StreamExt as _;
 use store::{Action, State};
-use types::node::NodeState;
+use types::Node;
+use types::node::{NodeState, is_public};
 use types::route::{ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path};
 use types::{Certificate, Timestamp};
 
@@ -99,7 +100,7 @@ pub fn route_list(state: &State) -> RouteList {
     });
     let proxies = state.proxy_nodes().map(|node| ProxyStatus {
         hostname: node.hostname(),
-        addr: node.status.addr,
+        addr: address_for_dns(node),
         is_down: node.status.state == NodeState::Down,
         problem: node
             .description
@@ -154,20 +155,36 @@ fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
 
 /// Addresses of NAT and load balancers are unknown, unless the authority has reached a proxy through them.
 fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<String> {
-    let Some(first) = found.first() else {
+    if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
-    };
+    }
     let validated = state
         .certificates()
         .filter(|it| it.issued.is_some() && it.failures.count == 0);
-    let mut known = state
+    let known: BTreeSet<IpAddr> = state
         .proxy_nodes()
-        .filter_map(|node| node.status.addr)
-        .chain(validated.flat_map(|it| it.addresses.iter().copied()));
+        .flat_map(|node| addresses_of(node))
+        .chain(validated.flat_map(|it| it.addresses.iter().copied()))
+        .collect();
     let has_balancer = !state.cluster()?.proxy_settings().trusted_proxies.is_empty();
-    (!has_balancer && !known.any(|address| found.contains(&address))).then(|| {
-        format!("{host} points to {first}, which is not the address of a node with a proxy")
-    })
+    // One wrong record suffices: clients choose any, and authorities prefer AAAA.
+    let wrong = found.difference(&known).next().filter(|_| !has_balancer)?;
+    Some(format!(
+        "{host} points to {wrong}, which is not the address of a node with a proxy"
+    ))
+}
+
+/// The address that a node uses in the swarm, and then its public ones.
+fn addresses_of(node: &Node) -> impl Iterator<Item = IpAddr> {
+    let networks = node.description.iter().map(|found| &found.network);
+    let public = networks.flat_map(|network| &network.public_addresses);
+    node.status.addr.into_iter().chain(public.copied())
+}
+
+/// Nodes often talk to each other in a private network, which visitors do not reach.
+fn address_for_dns(node: &Node) -> Option<IpAddr> {
+    let public = addresses_of(node).find(|address| address.is_ipv4() && is_public(*address));
+    public.or(node.status.addr)
 }
 
 #[cfg(test)]

@@ -184,6 +184,21 @@ async fn note_ready(
     if foreign_keys > 0 {
         tracing::warn!(%node, foreign_keys, "dropped WireGuard keys of other nodes");
     }
+    scheduler::note_missing_volumes(
+        &state,
+        stored,
+        &mut description,
+        scheduler::Occasion::Registration,
+    );
+    let mut actions = vec![];
+    if !description.missing_volumes.is_empty() {
+        tracing::warn!(%node, volumes = ?description.missing_volumes, "a node has returned without volumes of services");
+        let returned = Node {
+            description: Some(description.clone()),
+            ..Node::clone(stored)
+        };
+        actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
+    }
     let addr = address(stored, seen).map(|addr| {
         let managers = state.managers().filter_map(|it| advertised(it));
         let is_translated = is_translated(addr, own, stored, managers);
@@ -204,7 +219,7 @@ async fn note_ready(
         status,
         description: Some(description),
     };
-    let actions = if is_noted { vec![] } else { vec![action] };
+    actions.extend((!is_noted).then_some(action));
     leadership.writer.commit(actions).await.map_err(unwritten)
 }
 

@@ -540,9 +540,16 @@ impl Session {
         self.describe_at = now + lead + DESCRIPTION_INTERVAL_MIN;
         let state = self.leadership.store.state();
         wireguard_keys::keep_own(&mut description, self.node, &state);
-        if let Some(node) = state.node(self.node)
-            && node.description.as_ref() != Some(&description)
-        {
+        let Some(node) = state.node(self.node) else {
+            return Ok(());
+        };
+        scheduler::note_missing_volumes(
+            &state,
+            node,
+            &mut description,
+            scheduler::Occasion::Change,
+        );
+        if node.description.as_ref() != Some(&description) {
             let status = node.status.clone();
             let action = Action::NodeStatus {
                 node: self.node,

@@ -13,6 +13,7 @@ mod failures;
 mod filter;
 mod holders;
 mod load;
+mod missing;
 mod moves;
 mod order;
 mod pass;
@@ -26,6 +27,7 @@ mod volumes;
 #[cfg(test)]
 mod fixture;
 
+pub use missing::{Occasion, note_missing_volumes, reject_without_volumes};
 pub use moves::{MoveRequest, VolumeMover, cancel_move, movable_volumes, plan_move};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use rollback::rollback_obstacle;

@@ -109,6 +109,9 @@ impl<'a> Pass<'a> {
             .state
             .node(node)
             .map(|it| PlannedNode::new(it, self.loads));
+        if let Some(obstacle) = view.and_then(|view| crate::missing::obstacle(view.node, task)) {
+            return Some(obstacle);
+        }
         if view.is_none_or(|view| needs.check(view).is_err()) {
             self.budget = self.budget.saturating_sub(1);
             return Some(RejectionCounts::of(needs, view).explain());

@@ -145,7 +145,12 @@ impl State {
                 other.spec.name
             ));
         }
-        if let Some(source) = &network.spec.config_from {
+        // Otherwise each node has a configuration with this name, with its own parent interface and addresses.
+        let level = self.cluster().map_or(0, |cluster| cluster.feature_level);
+        if let Some(source) = &network.spec.config_from
+            && (level < types::feature_level::NODE_CONFIG_LEVEL
+                || self.network_by_name(source).is_some())
+        {
             let found = self.network_by_name(source);
             let Some(found) = found.filter(|found| found.spec.config_only) else {
                 return Err((

@@ -23,12 +23,12 @@ messages! {
     required NodeSpec = objects::NodeSpec { name, labels, role, availability }
     default NodeDescription = objects::NodeDescription {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
-        feature_level, has_unreadable_logs, volume_moves,
+        feature_level, has_unreadable_logs, volume_moves, removed_volumes, missing_volumes, volume_drivers,
     }
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
-        data_path, wireguard_keys, machine_subnets, proxy_problem,
+        data_path, wireguard_keys, machine_subnets, proxy_problem, public_addresses,
     }
     default NodeVolume = objects::NodeVolume { name, is_shared, imported_at }
     default TlsInfo = objects::TlsInfo {

@@ -733,6 +733,15 @@ pub struct NodeDescription {
     /// Whether the logs of the default log driver cannot be read.
     #[prost(bool, tag = "171")]
     pub has_unreadable_logs: bool,
+    /// Volumes that users have removed. Only the node sets it, and managers do not store it.
+    #[prost(string, repeated, tag = "201")]
+    pub removed_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Volumes of services that the node had, and has lost. Only managers set it.
+    #[prost(string, repeated, tag = "202")]
+    pub missing_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Drivers of volumes, including `local`. Empty from nodes of earlier releases.
+    #[prost(string, repeated, tag = "203")]
+    pub volume_drivers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A volume on a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -773,6 +782,9 @@ pub struct NodeNetwork {
     pub machine_subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub proxy_problem: ::prost::alloc::string::String,
+    /// Addresses of the machine that are routed on the internet, as text.
+    #[prost(string, repeated, tag = "5")]
+    pub public_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The trusted root and the issuer of a node's certificate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -19,6 +19,9 @@ fn node_and_cluster_roundtrip() {
             hostname: "h".into(),
             feature_level: 2,
             has_unreadable_logs: true,
+            volume_drivers: vec!["local".into()],
+            removed_volumes: vec!["old".into()],
+            missing_volumes: vec!["lost".into()],
             volume_moves: vec![types::volume_move::MoveReport {
                 id: 9,
                 step: types::volume_move::MoveStep::Failed,

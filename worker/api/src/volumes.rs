@@ -1,6 +1,7 @@
 //! The volumes of this machine.
 
 mod archives;
+mod pause;
 
 use background::blocking;
 use selection::volume::Candidate;
@@ -37,27 +38,36 @@ impl Volumes {
     }
 
     pub async fn get(&self, name: String) -> Result<VolumeSummary, Error> {
+        self.store.adopt(&name).await?;
         let store = self.store.clone();
         Ok(blocking(move || store.get(&name)).await?)
     }
 
     /// All volumes. `with_sizes` adds the size in bytes of those whose files are on this machine.
     pub async fn list(&self, with_sizes: bool) -> Vec<(VolumeSummary, Option<u64>)> {
+        let volumes = self.all().await;
         let store = self.store.clone();
         blocking(move || {
             let with_size = |summary: VolumeSummary| {
                 let size = with_sizes.then(|| store.size(&summary.volume)).flatten();
                 (summary, size)
             };
-            store.list().into_iter().map(with_size).collect()
+            volumes.into_iter().map(with_size).collect()
         })
         .await
     }
 
-    /// The volumes that match the filters.
-    pub async fn select(&self, filters: &Filters<'_>) -> Vec<VolumeSummary> {
+    async fn all(&self) -> Vec<VolumeSummary> {
         let store = self.store.clone();
         let mut volumes = blocking(move || store.list()).await;
+        volumes.extend(self.store.of_plugins_only().await);
+        volumes.sort_by(|a, b| a.volume.name.cmp(&b.volume.name));
+        volumes
+    }
+
+    /// The volumes that match the filters.
+    pub async fn select(&self, filters: &Filters<'_>) -> Vec<VolumeSummary> {
+        let mut volumes = self.all().await;
         volumes.retain(|summary| candidate(summary).matches(filters));
         volumes
     }
@@ -79,6 +89,7 @@ impl Volumes {
     }
 
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
+        self.store.adopt(name).await?;
         Ok(self.store.remove(name).await?)
     }
 

@@ -223,6 +223,8 @@ impl Executor for ContainerExecutor {
             description.images = node_images(&shared.images);
             description.volume_moves = shared.volumes.describe_moves();
             description.volumes = shared.volumes.describe();
+            description.removed_volumes = shared.volumes.removed();
+            description.volume_drivers = shared.volumes.drivers();
             description.has_unreadable_logs = !shared.log_driver.keeps_logs();
             Ok(description)
         })
@@ -260,6 +262,13 @@ impl Executor for ContainerExecutor {
                     ),
                     "drain the node, restart swarmd, and activate the node again: the bridge gets \
                      another subnet",
+                ));
+            }
+            for volume in shared.volumes.paused() {
+                findings.push(Finding::warning(
+                    "volumes",
+                    format!("the containers of volume {volume} are paused for its export"),
+                    "wait, or end the export; with room for a copy on the disk, the pause is short",
                 ));
             }
             for conflict in shared.networks.port_conflicts() {

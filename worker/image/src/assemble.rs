@@ -222,11 +222,14 @@ impl ImageStore {
             config,
             document,
             manifests: Vec::new(),
-            names,
+            names: names.clone(),
             pulled_as: None,
             parent: None,
         };
         self.dir.commit(Vec::new(), vec![image])?;
+        for name in names {
+            self.report("tag", id, name);
+        }
         Ok(id)
     }
 }

@@ -73,7 +73,10 @@ pub struct ImageConfig {
         skip_serializing_if = "String::is_empty"
     )]
     pub stop_signal: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "without_zeros"
+    )]
     pub healthcheck: Option<Healthcheck>,
     /// Program that runs commands in text form, such as those of health checks. Empty for
     /// `/bin/sh -c`.
@@ -197,6 +200,18 @@ fn keys<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Error> {
 
 fn as_keys<S: serde::Serializer>(keys: &[String], s: S) -> Result<S::Ok, S::Error> {
     s.collect_map(keys.iter().map(|key| (key, BTreeMap::<(), ()>::new())))
+}
+
+/// As in Docker, a health check has only the fields that its author has set.
+fn without_zeros<S: serde::Serializer>(
+    check: impl Serialize,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut value = serde_json::to_value(check).map_err(serde::ser::Error::custom)?;
+    if let Some(fields) = value.as_object_mut() {
+        fields.retain(|_, field| *field != 0);
+    }
+    value.serialize(serializer)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! A local container as it is stored: its settings, and what has happened to it.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -34,6 +35,9 @@ pub struct LocalContainer {
     /// Time of creation, in nanoseconds since 1970.
     pub created_at: u64,
     pub image: ImageId,
+    /// The images that its mounts have named at its creation.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) mounted_images: BTreeMap<String, ImageId>,
     pub spec: LocalSpec,
     #[serde(default)]
     pub status: Status,
@@ -134,6 +138,7 @@ impl LocalContainer {
             name,
             created_at: Timestamp::now().0,
             image,
+            mounted_images: BTreeMap::new(),
             spec,
             status: Status::default(),
         }
@@ -243,6 +248,14 @@ impl LocalContainer {
 
     /// The container as a task without a service.
     pub fn task(&self) -> Task {
+        let mut spec = self.spec.task.clone();
+        for (index, mount) in self.spec.task.container.mounts.iter().enumerate() {
+            if mount.kind == types::container_spec::MountKind::Image
+                && let Some(id) = self.mounted_images.get(&mount.source)
+            {
+                std::sync::Arc::make_mut(&mut spec).container.mounts[index].source = id.to_string();
+            }
+        }
         Task {
             id: self.id,
             meta: Meta {
@@ -254,7 +267,7 @@ impl LocalContainer {
             service_labels: types::Labels::new(),
             slot: 0,
             node_id: None,
-            spec: self.spec.task.clone(),
+            spec,
             spec_version: types::Version::default(),
             routes: vec![],
             listen_timeout: None,

@@ -73,6 +73,7 @@ impl LocalContainers {
         self.resolve_links(&mut spec)?;
         self.shared.executor.networks().check_addresses(&spec)?;
         let mut container = LocalContainer::new(id, String::new(), image, spec);
+        container.mounted_images = self.mounted_images(&container.spec).await;
         let mut warnings = warnings(&container.spec);
         let discarded = self.discard_unsupported(&mut container).await?;
         warnings.extend(
@@ -91,6 +92,22 @@ impl LocalContainers {
             name,
             warnings,
         })
+    }
+
+    /// The images of its mounts, which a container keeps when their tags move. A later step reports missing ones.
+    async fn mounted_images(
+        &self,
+        spec: &LocalSpec,
+    ) -> std::collections::BTreeMap<String, image::ImageId> {
+        let mounts = spec.task.container.mounts.iter();
+        let mounts = mounts.filter(|mount| mount.kind == types::container_spec::MountKind::Image);
+        let names: Vec<String> = mounts.map(|mount| mount.source.clone()).collect();
+        if names.is_empty() {
+            return [].into();
+        }
+        let images = self.shared.executor.images().clone();
+        let resolve = move |name: String| images.resolve(&name).ok().map(|id| (name, id));
+        blocking(move || names.into_iter().filter_map(resolve).collect()).await
     }
 
     /// Reserves a name, or a random one.

@@ -84,12 +84,15 @@ impl LocalContainers {
 
     /// The container whose interfaces this one uses.
     fn network_owner(&self, container: &Arc<LocalContainer>) -> Arc<LocalContainer> {
-        if let NetworkMode::Container(key) = &container.spec.network_mode
-            && let Ok(owner) = self.get(key)
+        let mut owner = Arc::clone(container);
+        // Each step leads to an older container, so that no cycle is followed.
+        while let NetworkMode::Container(key) = &owner.spec.network_mode
+            && let Ok(next) = self.get(key)
+            && next.created_at < owner.created_at
         {
-            return owner;
+            owner = next;
         }
-        Arc::clone(container)
+        owner
     }
 
     /// The container with exactly this name: that of a removed one must not match the start of an ID.

@@ -10,6 +10,8 @@ pub const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
 /// Option of a bridge network: with the value `false`, packets leave the node with the address of their
 /// container.
 pub const MASQUERADE_OPTION: &str = "com.docker.network.bridge.enable_ip_masquerade";
+/// Option of a bridge network: the address of the node with which its IPv4 packets leave.
+pub const SOURCE_OPTION: &str = "com.docker.network.host_ipv4";
 /// Option of a network: replaces `eth` in the names of its interfaces in containers.
 pub const INTERFACE_PREFIX_OPTION: &str = "com.docker.network.container_iface_prefix";
 

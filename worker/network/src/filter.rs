@@ -265,6 +265,8 @@ pub(crate) fn node_bridges(
         };
         outbound.entry(bridge.clone()).or_insert_with(|| Outbound {
             bridge: bridge.to_string(),
+            source: network
+                .and_then(|one| one.spec.options.get(crate::SOURCE_OPTION)?.parse().ok()),
             subnets: subnets
                 .iter()
                 .map(|one| Subnet {

@@ -35,8 +35,8 @@ impl NetworkInputs {
     pub fn new(node: NodeId, data_path: Vec<IpAddr>, endpoints: Arc<EndpointTable>) -> Self {
         let bridge = default_bridge();
         let configured = endpoints.networks.values().filter_map(|network| {
-            let source = network.spec.config_from.as_deref()?;
-            Some((network.id, configured(network, source, &endpoints)))
+            network.spec.config_from.as_ref()?;
+            Some((network.id, configured(network, endpoints.networks.values())))
         });
         let mut derived: BTreeMap<_, _> = configured.collect();
         derived.insert(bridge.id, Some(Arc::new(bridge)));
@@ -72,6 +72,15 @@ impl NetworkInputs {
             return self;
         }
         let mut inputs = Self::clone(&self);
+        // A network of the swarm can name a configuration that each node has for itself.
+        for (id, derived) in inputs
+            .derived
+            .iter_mut()
+            .filter(|(_, derived)| derived.is_none())
+        {
+            let network = self.endpoints.networks.get(id);
+            *derived = network.and_then(|network| configured(network, networks.values()));
+        }
         let networks = networks.iter();
         let networks = networks.map(|(id, network)| (*id, Some(Arc::clone(network))));
         inputs.derived.extend(networks);
@@ -142,8 +151,11 @@ impl NetworkInputs {
 }
 
 /// Returns the network with the driver options and subnets of the network `source`.
-fn configured(network: &Network, source: &str, endpoints: &EndpointTable) -> Option<Arc<Network>> {
-    let mut networks = endpoints.networks.values();
+fn configured<'n>(
+    network: &Network,
+    mut networks: impl Iterator<Item = &'n Arc<Network>>,
+) -> Option<Arc<Network>> {
+    let source = network.spec.config_from.as_deref()?;
     let source =
         networks.find(|one| one.spec.config_only && one.spec.name.eq_ignore_ascii_case(source))?;
     let spec = NetworkSpec {

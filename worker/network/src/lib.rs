@@ -69,7 +69,7 @@ pub mod wireguard;
 
 pub use counters::Counts;
 pub use driver_options::{
-    BRIDGE_NAME_OPTION, INTERFACE_PREFIX_OPTION, MASQUERADE_OPTION, is_bridge_name,
+    BRIDGE_NAME_OPTION, INTERFACE_PREFIX_OPTION, MASQUERADE_OPTION, SOURCE_OPTION, is_bridge_name,
 };
 pub use error::Error;
 pub use filter::NAMES_PORT;

@@ -23,6 +23,8 @@ pub(crate) struct MachineSubnets {
     pub(crate) subnets: Vec<IpNet>,
     /// Its addresses, and the gateways of its routes.
     pub(crate) addresses: BTreeSet<IpAddr>,
+    /// Its own addresses that are routed on the internet.
+    pub(crate) public_addresses: BTreeSet<IpAddr>,
 }
 
 /// Reads what the machine uses. `addresses` are those on links of others, `ours` the indices of the
@@ -36,6 +38,9 @@ pub(crate) fn read(
     for address in addresses.filter(|one| !is_local(one)) {
         machine.subnets.push(address.trunc());
         machine.addresses.insert(address.addr());
+        if types::node::is_public(address.addr()) {
+            machine.public_addresses.insert(address.addr());
+        }
     }
     for response in socket.dump(RouteNetlinkMessage::GetRoute(RouteMessage::default()))? {
         if let RouteNetlinkMessage::NewRoute(route) = response {

@@ -243,6 +243,13 @@ impl NetworkHandle {
         self.shared.published.machine.borrow().subnets.clone()
     }
 
+    /// The addresses of the machine that are routed on the internet, IPv4 first.
+    pub fn public_addresses(&self) -> Vec<std::net::IpAddr> {
+        let machine = self.shared.published.machine.borrow();
+        let addresses = machine.public_addresses.iter().copied();
+        addresses.take(types::node::PUBLIC_ADDRESSES_MAX).collect()
+    }
+
     /// Waits until the machine uses other subnets than `known`.
     pub async fn machine_subnets_changed(&self, known: &[IpNet]) {
         let mut machine = self.shared.published.machine.clone();

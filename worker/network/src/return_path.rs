@@ -9,10 +9,11 @@
 //! for each node.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixDatagram;
 
-use nft::mesh::{ReplyHook, ReturnPath};
+use nft::mesh::{ProxyAddress, ReplyHook, ReturnPath};
 use rustix::net::netdevice::name_to_index;
 
 use crate::sandbox::Sandbox;
@@ -36,9 +37,18 @@ pub(crate) fn install(
     let Some(ingress) = sandbox.ingress() else {
         return Ok((None, ReplyRoute::Direct));
     };
+    let proxy = ingress
+        .mesh_gateways
+        .iter()
+        .find_map(|gateway| match *gateway {
+            IpAddr::V4(real) => ingress
+                .proxy_address
+                .map(|shown| ProxyAddress { real, shown }),
+            IpAddr::V6(_) => None,
+        });
     let install = |hook| {
         let mut rules = ReturnPath::open(namespace.as_fd())?;
-        rules.install(&ingress.name, &sandbox.outer_addresses(), hook)?;
+        rules.install(&ingress.name, &sandbox.outer_addresses(), proxy, hook)?;
         Ok::<_, nft::Error>(rules)
     };
     if uses_egress_hook {

@@ -65,6 +65,9 @@ pub struct Interface {
     /// ingress interface.
     #[serde(default)]
     pub mesh_gateways: Vec<IpAddr>,
+    /// The address under which the container sees the proxies of routes, on the ingress interface.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy_address: Option<std::net::Ipv4Addr>,
     /// MTU requested by the user.
     pub requested_mtu: Option<u32>,
     /// Kernel parameters requested by the user, by their path in `/proc/sys/net` with a placeholder for
@@ -264,16 +267,23 @@ pub(crate) fn extend(
     Ok(())
 }
 
-/// The first number with which a new interface gets a free name in the container and on the node.
-fn free_number(task: TaskId, prefix: &str, others: &[Interface]) -> usize {
-    let is_free = |number: &usize| {
-        let (name, port) = (format!("{prefix}{number}"), LinkName::port(task, *number));
-        others
-            .iter()
-            .all(|one| one.name != name && one.port() != Some(&port))
-    };
-    // Each interface occupies at most two numbers, but the names of ports repeat.
-    (0..=2 * others.len()).find(is_free).unwrap_or(others.len())
+/// The first free name in the container.
+fn free_name(prefix: &str, others: &[Interface]) -> String {
+    let mut names = (0..=others.len()).map(|number| format!("{prefix}{number}"));
+    let is_free = |name: &String| others.iter().all(|one| one.name != *name);
+    names
+        .find(is_free)
+        .expect("there are more names than interfaces")
+}
+
+/// The first free name on the node.
+fn free_port(task: TaskId, others: &[Interface]) -> LinkName {
+    let mut ports = (0..=others.len()).map(|number| LinkName::port(task, number));
+    let is_free = |port: &LinkName| others.iter().all(|one| one.port() != Some(port));
+    // The names of ports repeat.
+    ports
+        .find(is_free)
+        .unwrap_or_else(|| LinkName::port(task, others.len()))
 }
 
 /// The outbound interface, if the container needs one.
@@ -282,15 +292,14 @@ fn outbound_interface(
     others: &[Interface],
     outbound: Outbound<'_>,
 ) -> Option<Interface> {
-    let number = free_number(task, NAME_PREFIX, others);
     let addresses: Vec<IpNet> = outbound.iter().map(|(_, address)| *address).collect();
     Some(Interface {
-        name: format!("{NAME_PREFIX}{number}"),
+        name: free_name(NAME_PREFIX, others),
         network: None,
         is_ingress: false,
         base: InterfaceKind::Bridge {
             bridge: LinkName::outbound(),
-            port: LinkName::port(task, number),
+            port: free_port(task, others),
             is_isolated: true,
         },
         mac: endpoint_mac(addresses.first()?.addr()),
@@ -299,6 +308,7 @@ fn outbound_interface(
         on_link: Vec::new(),
         gateways: outbound.iter().map(|(subnet, _)| subnet.gateway).collect(),
         mesh_gateways: Vec::new(),
+        proxy_address: None,
         requested_mtu: None,
         sysctls: BTreeMap::new(),
     })
@@ -337,12 +347,11 @@ fn interface(
         .unwrap_or_default();
     let prefix = spec.options.get(INTERFACE_PREFIX_OPTION);
     let prefix = prefix.map_or(NAME_PREFIX, String::as_str);
-    let number = free_number(task, prefix, others);
-    let name = options.name.unwrap_or_else(|| format!("{prefix}{number}"));
+    let name = options.name.unwrap_or_else(|| free_name(prefix, others));
     if others.iter().any(|other| other.name == name) {
         return Err(Error::InterfaceTaken(name));
     }
-    let base = base(network, LinkName::port(task, number))?;
+    let base = base(network, free_port(task, others))?;
     let is_global = spec.driver.is_global();
     let addresses: Vec<IpNet> = if is_global {
         attachment.addresses.clone()
@@ -368,6 +377,7 @@ fn interface(
             false => other_subnets(network, &addresses),
         },
         mesh_gateways: mesh_gateways(network, &addresses),
+        proxy_address: spec.proxy_address(),
         addresses,
         // Overlay networks have external access through the outbound bridge only.
         gateways: gateways.filter(|_| !spec.internal && !is_global).collect(),

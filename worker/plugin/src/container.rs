@@ -149,6 +149,25 @@ impl Containers {
     }
 }
 
+/// Some plugins keep their state in a directory that only Docker creates. They get `own` instead, unless that
+/// directory has existed at their first start.
+fn replace_docker_dir(
+    spec: &mut RuntimeSpec,
+    own: &std::path::Path,
+) -> Result<(), files::FileError> {
+    for mount in &mut spec.mounts {
+        if let runtime::spec::MountSource::Bind { path, .. } = &mut mount.source
+            && let Ok(rest) = path.strip_prefix("/var/lib/docker/plugins")
+            && !rest.iter().any(|part| part == "..")
+            && (own.join(rest).exists() || !path.exists())
+        {
+            *path = own.join(rest);
+            files::create_private_dir(path).map_err(failed_to("create", path.as_path()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Prepares the node for the container of a plugin, and plans it. Blocks.
 fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<RuntimeSpec, String> {
     let hostname = rustix::system::uname();
@@ -157,6 +176,8 @@ fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<Runti
     for path in devices.filter_map(|it| it.path.as_ref().filter(|path| !path.is_empty())) {
         containers::share_device(&mut spec, path)?;
     }
+    replace_docker_dir(&mut spec, &dirs.of(&record.plugin.id).join("state"))
+        .map_err(|error| chain(&error))?;
     let sockets = dirs.sockets(&record.plugin.id);
     files::create_private_dir(&sockets)
         .and_then(|()| files::remove_tree(&socket))

@@ -90,6 +90,14 @@ impl ContainerRoot {
         }
     }
 
+    /// Whether a link on the path is absolute, or leads above this directory.
+    pub(crate) fn is_left_by(&self, path: &str) -> bool {
+        matches!(
+            self.resolve(path, OFlags::PATH, ResolveFlags::BENEATH),
+            Err(Errno::XDEV)
+        )
+    }
+
     /// Opens a regular file for reading; `None` if it does not exist.
     pub(crate) fn open_file(&self, step: Step, path: &str) -> Result<Option<File>> {
         // Without waiting for the other end of a named pipe.
@@ -171,7 +179,11 @@ impl ContainerRoot {
         flags: OFlags,
         refused: ResolveFlags,
     ) -> rustix::io::Result<OwnedFd> {
-        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS | refused;
+        let mut resolve = ResolveFlags::NO_MAGICLINKS | refused;
+        resolve.set(
+            ResolveFlags::IN_ROOT,
+            !refused.contains(ResolveFlags::BENEATH),
+        );
         let flags = flags | OFlags::CLOEXEC;
         let mut result = Err(Errno::AGAIN);
         for _ in 0..ATTEMPTS_MAX {

@@ -7,6 +7,7 @@
 mod attach;
 mod clients;
 mod exec;
+mod hold;
 mod launch;
 mod output;
 mod supervise;

@@ -27,6 +27,8 @@ pub const MADE_FILE: &str = "made";
 pub const STATE_FILE: &str = "state.json";
 /// File with the [`ExitStatus`].
 pub const EXIT_FILE: &str = "exit.json";
+/// Exists while the daemon holds the container paused.
+pub(crate) const HELD_FILE: &str = "held";
 /// File with the [`StoredFiles`].
 pub const FILES_FILE: &str = "files.json";
 /// File with the parent cgroup.

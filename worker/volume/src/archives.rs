@@ -9,6 +9,7 @@ use types::{TaskId, Timestamp};
 
 use crate::Error;
 use crate::reservation::{Purpose, Reservation};
+use crate::shadow::Shadow;
 use crate::store::{Activity, VolumeStore};
 use crate::volume::{NewVolume, Volume};
 
@@ -20,7 +21,6 @@ const ARCHIVE: &str = "the archive";
 pub struct Export {
     store: VolumeStore,
     volume: Volume,
-    containers: Vec<TaskId>,
     _reservation: Reservation,
 }
 
@@ -33,8 +33,8 @@ pub struct Import {
 }
 
 impl VolumeStore {
-    /// Reserves a volume for an export. With `is_paused`, no further container starts to use it.
-    pub fn begin_export(&self, name: &str, is_paused: bool) -> Result<Export, Error> {
+    /// Reserves a volume for an export.
+    pub fn begin_export(&self, name: &str) -> Result<Export, Error> {
         let mut state = self.shared.lock();
         let volume = state.find(name)?.clone();
         volume.check_directory()?;
@@ -42,22 +42,21 @@ impl VolumeStore {
         if volume.fence.is_some_and(|fence| fence.is_incoming) {
             state.check_not_moving(&volume)?;
         }
-        let users = state.users.iter();
-        let users = users
-            .filter(|(_, user)| user.activity != Activity::Idle && user.volumes.contains(name));
-        let containers = users.map(|(task, _)| *task).collect();
-        let purpose = if is_paused {
-            Purpose::PausedExport
-        } else {
-            Purpose::Export
-        };
-        let reservation = Reservation::new(&self.shared, &mut state, name, purpose)?;
+        let reservation = Reservation::new(&self.shared, &mut state, name, Purpose::Export)?;
         Ok(Export {
             store: self.clone(),
             volume,
-            containers,
             _reservation: reservation,
         })
+    }
+
+    /// The volumes whose containers are paused for an export.
+    pub fn paused(&self) -> Vec<String> {
+        let state = self.shared.lock();
+        let paused = state.reserved.iter().filter(|(name, purpose)| {
+            **purpose == Purpose::PausedExport && state.check_idle(name).is_err()
+        });
+        paused.map(|(name, _)| name.clone()).collect()
     }
 
     /// Reserves a name for an import. Blocks.
@@ -82,17 +81,51 @@ impl VolumeStore {
 }
 
 impl Export {
-    /// The containers that can write to the volume.
-    pub fn containers(&self) -> &[TaskId] {
-        &self.containers
+    /// Whether a container can write to the volume.
+    pub fn is_in_use(&self) -> bool {
+        self.store
+            .shared
+            .lock()
+            .check_idle(&self.volume.name)
+            .is_err()
     }
 
-    /// Writes the archive. Blocks.
-    pub fn write(&self, archive: impl Write) -> Result<(), Error> {
+    /// Lets no further container start to use the volume, and returns those that the caller must pause.
+    pub fn begin_pause(&self) -> Vec<TaskId> {
+        let name = &self.volume.name;
+        let mut state = self.store.shared.lock();
+        state.reserved.insert(name.clone(), Purpose::PausedExport);
+        let users = state.users.iter();
+        let users = users
+            .filter(|(_, user)| user.activity != Activity::Idle && user.volumes.contains(name));
+        users.map(|(task, _)| *task).collect()
+    }
+
+    /// Lets containers start again.
+    pub fn end_pause(&self) {
+        let mut state = self.store.shared.lock();
+        state
+            .reserved
+            .insert(self.volume.name.clone(), Purpose::QuietExport);
+    }
+
+    /// Whether a container has started since [`Self::end_pause`].
+    pub fn has_new_users(&self) -> bool {
+        self.store.shared.lock().reserved.get(&self.volume.name) == Some(&Purpose::Export)
+    }
+
+    /// An empty copy, if the disk has room for a full one. Blocks.
+    pub fn shadow(&self) -> Result<Option<Shadow>, Error> {
+        Shadow::create(&self.store, &self.volume)
+    }
+
+    /// Writes the archive of the volume, or of its finished copy. Blocks.
+    pub fn write(&self, shadow: Option<&Shadow>, archive: impl Write) -> Result<(), Error> {
         let data = self.store.shared.directory.data(&self.volume);
         let write = || -> io::Result<()> {
             let packer = Packer::new(archive, Descriptors::open()?, Ids::default());
-            packer.exact(&Node::at(CWD, &data)?)?.flush()
+            let source = shadow.map_or(&*data, Shadow::path);
+            packer.exact(&Node::at(CWD, source)?)?.flush()
         };
         write().map_err(failed_to("export", &data))?;
         self.store.report("export", &self.volume);
@@ -114,7 +147,9 @@ impl Import {
     fn extract(&self, archive: impl Read) -> Result<(), Error> {
         let (directory, name) = (&self.store.shared.directory, &self.reservation.name);
         let (data, replaced) = directory.begin_import(name)?;
-        let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes();
+        let mut tar = TarReader::new(archive, ARCHIVE)
+            .with_all_holes()
+            .with_acls();
         archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
         // This also waits for the client: one that fails after the end of the archive has not confirmed it.
         tar.require_only_padding()?;

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
+use crate::reservation::Purpose;
 use crate::store::{Activity, Shared, Unmounting, User, VolumeStore, name_for_task};
 use crate::volume::{NewVolume, Volume};
 use crate::{Error, local};
@@ -117,6 +118,11 @@ impl VolumeStore {
             volumes
                 .iter()
                 .try_for_each(|name| state.check_present(name))?;
+            for name in &volumes {
+                if state.reserved.get(name) == Some(&Purpose::QuietExport) {
+                    state.reserved.insert(name.clone(), Purpose::Export);
+                }
+            }
             let user = User {
                 name: name.to_owned(),
                 volumes,

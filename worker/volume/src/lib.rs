@@ -6,7 +6,7 @@
 //! NAME/copying           exists while files of an image are copied to the volume
 //! NAME/moving            exists while a move forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
-//! .imports/NAME/        a volume that is being restored from an archive
+//! .imports/NAME/         a volume that is being restored from an archive, or its copy for an export
 //! .trash/                removed volumes whose files still exist
 //! ```
 //!
@@ -23,6 +23,7 @@ mod moves;
 mod plugin;
 mod plugin_users;
 mod reservation;
+mod shadow;
 mod store;
 mod volume;
 
@@ -32,5 +33,6 @@ pub use directory::size as directory_size;
 pub use error::Error;
 pub use moves::{Incoming, Outgoing};
 pub use plugin::{ManagedPlugin, PluginOptions, PluginState};
+pub use shadow::Shadow;
 pub use store::VolumeStore;
 pub use volume::{NewVolume, Volume, VolumeSummary};

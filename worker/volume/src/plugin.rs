@@ -3,6 +3,7 @@
 //! A plugin can hang, disconnect or send anything. Each request therefore has limits for its time and
 //! the size of its response, and no other volume waits for it.
 
+mod discovery;
 mod managed;
 
 use std::path::{Component, PathBuf};
@@ -13,8 +14,8 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::net::UnixStream;
 use types::{Labels, escape};
 
@@ -34,6 +35,8 @@ const REASON_LEN_MAX: usize = 300;
 pub struct PluginOptions {
     /// Directory with the sockets `NAME.sock` or `NAME/NAME.sock`.
     pub dir: PathBuf,
+    /// Directories with files `NAME.spec` or `NAME.json`, which name a socket.
+    pub spec_dirs: Vec<PathBuf>,
     /// Time limit for creating, removing, mounting and unmounting volumes, as in Docker.
     pub change_max: Duration,
     /// Time limit for other requests.
@@ -44,6 +47,10 @@ impl Default for PluginOptions {
     fn default() -> Self {
         Self {
             dir: PathBuf::from("/run/docker/plugins"),
+            spec_dirs: vec![
+                "/etc/docker/plugins".into(),
+                "/usr/lib/docker/plugins".into(),
+            ],
             change_max: Duration::from_secs(120),
             query_max: Duration::from_secs(10),
         }
@@ -69,19 +76,28 @@ struct VolumeCall<'a> {
     opts: Option<&'a Labels>,
 }
 
+/// With the keys of [`lenient`].
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(default)]
 struct Response {
     err: Option<String>,
     implements: Vec<String>,
     mountpoint: Option<String>,
     capabilities: Capabilities,
+    volume: Option<Named>,
+    volumes: Vec<Named>,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
+#[serde(default)]
 struct Capabilities {
     scope: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Named {
+    name: String,
 }
 
 impl Plugins {
@@ -93,7 +109,7 @@ impl Plugins {
         }
     }
 
-    /// Creates a volume. Returns whether other nodes reach the same data.
+    /// Creates a volume, unless the plugin has it: many refuse that, or order a second disk. Returns whether other nodes reach the same data.
     pub(crate) async fn create(
         &self,
         driver: &str,
@@ -117,9 +133,11 @@ impl Plugins {
             id: "",
             opts: Some(options),
         };
-        plugin
-            .call("VolumeDriver.Create", &call, doing, self.options.change_max)
-            .await?;
+        if !plugin.has_volume(name, queried).await? {
+            plugin
+                .call("VolumeDriver.Create", &call, doing, self.options.change_max)
+                .await?;
+        }
         // Old plugins do not have this request.
         let capabilities = plugin
             .call("VolumeDriver.Capabilities", &nothing, doing, queried)
@@ -195,17 +213,15 @@ impl Plugins {
         Box::pin(request()).await
     }
 
-    /// Whether a plugin responds to the query for a volume with an error of its own.
+    /// Whether a plugin responds that it does not have a volume.
     async fn is_unknown(&self, driver: &str, name: &str) -> bool {
         let Ok(plugin) = self.plugin(driver, "find a volume").await else {
             return false;
         };
-        let body = serde_json::json!({"Name": name}).to_string().into_bytes();
-        let sent = tokio::time::timeout(
-            self.options.query_max,
-            plugin.send("VolumeDriver.Get", body),
-        );
-        matches!(sent.await, Ok(Ok(Response { err: Some(reason), .. })) if !reason.is_empty())
+        matches!(
+            plugin.has_volume(name, self.options.query_max).await,
+            Ok(false)
+        )
     }
 
     async fn change(
@@ -230,17 +246,14 @@ impl Plugins {
     async fn plugin<'a>(&self, name: &'a str, doing: &'static str) -> Result<Plugin<'a>, Error> {
         let managed = self.managed.ready(name).await;
         let managed = managed.map_err(|reason| failed(name, doing, &reason))?;
-        let file = format!("{name}.sock");
-        let sockets = match &managed {
-            Some(managed) => [managed.socket.clone(), managed.socket.clone()],
-            None => [
-                self.options.dir.join(&file),
-                self.options.dir.join(name).join(file),
-            ],
+        let socket = match &managed {
+            Some(managed) => Ok(managed.socket.clone()),
+            None => discovery::socket(&self.options, name),
         };
+        let socket = socket.map_err(|reason| failed(name, doing, &reason))?;
         Ok(Plugin {
             name,
-            sockets,
+            socket,
             managed,
         })
     }
@@ -249,7 +262,7 @@ impl Plugins {
 /// A plugin. Each request uses its own connection, so that a restarted plugin is found.
 struct Plugin<'a> {
     name: &'a str,
-    sockets: [PathBuf; 2],
+    socket: PathBuf,
     managed: Option<ManagedPlugin>,
 }
 
@@ -263,10 +276,7 @@ impl Plugin<'_> {
         limit: Duration,
     ) -> Result<Response, Error> {
         let body = serde_json::to_vec(request).expect("names and options become JSON");
-        let response = match tokio::time::timeout(limit, self.send(method, body)).await {
-            Ok(response) => response,
-            Err(_) => Err(format!("no response within {} s", limit.as_secs_f32())),
-        };
+        let response = self.within(limit, method, body).await;
         let response = response.map_err(|reason| self.failed(doing, &reason))?;
         match response.err.as_deref() {
             None | Some("") => Ok(response),
@@ -274,19 +284,28 @@ impl Plugin<'_> {
         }
     }
 
+    /// Fails only without a response. Any error of the plugin means that it does not have the volume.
+    async fn has_volume(&self, name: &str, limit: Duration) -> Result<bool, Error> {
+        let body = serde_json::json!({"Name": name}).to_string().into_bytes();
+        let response = self.within(limit, "VolumeDriver.Get", body).await;
+        let response = response.map_err(|reason| self.failed("find a volume", &reason))?;
+        Ok(response.volume.is_some() && response.err.is_none_or(|reason| reason.is_empty()))
+    }
+
+    async fn within(
+        &self,
+        limit: Duration,
+        method: &str,
+        body: Vec<u8>,
+    ) -> Result<Response, String> {
+        let response = tokio::time::timeout(limit, self.send(method, body)).await;
+        response.unwrap_or_else(|_| Err(format!("no response within {} s", limit.as_secs_f32())))
+    }
+
     async fn send(&self, method: &str, body: Vec<u8>) -> Result<Response, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
-        let [first, second] = &self.sockets;
-        let stream = match UnixStream::connect(first).await {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                UnixStream::connect(second).await
-            }
-            connected => connected,
-        };
-        let stream = stream.map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => format!("it is not installed: no {}", first.display()),
-            _ => text(&error),
-        })?;
+        let stream = UnixStream::connect(&self.socket).await;
+        let stream = stream.map_err(|error| format!("{}: {error}", self.socket.display()))?;
         let connected = http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = connected.map_err(|error| text(&error))?;
         let request = Request::post(format!("/{method}"))
@@ -301,10 +320,13 @@ impl Plugin<'_> {
             let status = response.status();
             let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
             let body = body.await.map_err(|error| text(&error))?.to_bytes();
-            match (decode::<Response>(&body), status.is_success()) {
+            match (decode(&body), status.is_success()) {
                 (Ok(response), is_success) if is_success || response.err.is_some() => Ok(response),
                 (Err(error), true) => Err(format!("invalid response: {error}")),
-                _ => Err(format!("{status}: {}", String::from_utf8_lossy(&body))),
+                _ => Ok(Response {
+                    err: Some(format!("{status}: {}", String::from_utf8_lossy(&body))),
+                    ..Response::default()
+                }),
             }
         };
         tokio::pin!(exchange, connection);
@@ -331,10 +353,24 @@ fn failed(driver: &str, operation: &'static str, reason: &str) -> Error {
 }
 
 /// Some plugins respond with nothing or `null` to requests without a result.
-fn decode<T: DeserializeOwned + Default>(body: &[u8]) -> serde_json::Result<T> {
+fn decode(body: &[u8]) -> serde_json::Result<Response> {
     match body.trim_ascii() {
-        b"" => Ok(T::default()),
-        body => serde_json::from_slice::<Option<T>>(body).map(Option::unwrap_or_default),
+        b"" | b"null" => Ok(Response::default()),
+        body => serde_json::from_value(lenient(serde_json::from_slice(body)?)),
+    }
+}
+
+/// Go's decoder, for which plugins are written, ignores the case of keys, and treats `null` like a missing value.
+fn lenient(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+            fields
+                .map(|(key, value)| (key.to_lowercase(), lenient(value)))
+                .collect()
+        }
+        Value::Array(items) => items.into_iter().map(lenient).collect(),
+        other => other,
     }
 }
 

@@ -10,6 +10,14 @@ impl VolumeStore {
             all.remove(name);
             all.extend(plugin.map(|plugin| (name.to_owned(), plugin)));
         });
+        self.shared.notify();
+    }
+
+    /// The names of the drivers that this node has. Blocks.
+    pub fn drivers(&self) -> Vec<String> {
+        let mut drivers = vec![types::volume::LOCAL_DRIVER.to_owned()];
+        drivers.extend(self.shared.plugins.names());
+        drivers
     }
 
     /// Refuses further requests to a managed plugin.

@@ -12,6 +12,8 @@ pub(crate) enum Purpose {
     Import,
     /// An export for which the containers are paused.
     PausedExport,
+    /// An export whose pause has ended early. It stays valid until a container starts.
+    QuietExport,
     Export,
     /// The transfers of the move with this ID.
     Send(u64),
@@ -23,7 +25,7 @@ impl Purpose {
     pub(crate) fn permits_containers(self) -> bool {
         match self {
             Self::Removal | Self::Import | Self::PausedExport | Self::Receive(_) => false,
-            Self::Export | Self::Send(_) => true,
+            Self::QuietExport | Self::Export | Self::Send(_) => true,
         }
     }
 
@@ -32,7 +34,7 @@ impl Purpose {
         let activity = match self {
             Self::Removal => "removed",
             Self::Import => "imported",
-            Self::PausedExport | Self::Export => "exported",
+            Self::PausedExport | Self::QuietExport | Self::Export => "exported",
             Self::Send(_) | Self::Receive(_) => "moved",
         };
         Error::Busy {

@@ -1,6 +1,6 @@
 //! The volumes of a node, and the tasks that use them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use types::id::{OsRandom, RandomSource as _};
 use types::node::{NODE_VOLUMES_MAX, NodeVolume};
-use types::volume::ANONYMOUS_LABEL;
+use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 use types::volume_move::MoveReport;
 use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
@@ -21,6 +21,9 @@ use crate::plugin::{PluginOptions, Plugins};
 use crate::reservation::{Purpose, Reservation};
 use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
+
+/// Number of removed volumes that a node reports.
+const REMOVED_MAX: usize = 64;
 
 /// The volumes of a node. Clones share all state.
 #[derive(Clone, Debug)]
@@ -51,6 +54,8 @@ pub(crate) struct State {
     pub(crate) unmounting: BTreeMap<(String, TaskId), Unmounting>,
     /// Volumes that an operation needs for itself.
     pub(crate) reserved: BTreeMap<String, Purpose>,
+    /// The names of the volumes that this daemon has removed, the latest one last.
+    removed: VecDeque<String>,
     /// The moves of this node by ID, with its progress. `None` until the managers have named them.
     pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
 }
@@ -91,6 +96,15 @@ impl State {
     pub(crate) fn users_of(&self, volume: &str) -> impl Iterator<Item = &User> {
         let users = self.users.values();
         users.filter(move |user| user.volumes.contains(volume))
+    }
+
+    fn forget(&mut self, volume: &Volume) {
+        self.volumes.remove(&volume.name);
+        if !volume.labels.contains_key(ANONYMOUS_LABEL) {
+            self.removed.push_back(volume.name.clone());
+            self.removed
+                .drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+        }
     }
 
     /// Fails if a task or a local container uses a volume.
@@ -289,6 +303,49 @@ impl VolumeStore {
         Ok(self.shared.summary(&state, state.find(name)?))
     }
 
+    /// The volumes that only their plugins know, because Docker or another node has created them.
+    pub async fn of_plugins_only(&self) -> Vec<VolumeSummary> {
+        let mut found = BTreeMap::new();
+        for (driver, names) in self.shared.plugins.volumes().await {
+            for name in names {
+                let mut new = NewVolume {
+                    name: name.clone(),
+                    ..NewVolume::default()
+                };
+                new.driver.name.clone_from(&driver);
+                found.entry(name).or_insert(Volume::new(new, false));
+            }
+        }
+        let state = self.shared.lock();
+        found.retain(|name, _| !state.volumes.contains_key(name));
+        found
+            .values()
+            .map(|volume| self.shared.summary(&state, volume))
+            .collect()
+    }
+
+    /// Makes a volume one of this node, if only its plugin knows it.
+    pub async fn adopt(&self, name: &str) -> Result<(), Error> {
+        let is_known = self.shared.lock().volumes.contains_key(name);
+        let mut new = NewVolume {
+            name: name.to_owned(),
+            ..NewVolume::default()
+        };
+        if !is_known
+            && new.check().is_ok()
+            && let Some(driver) = self.shared.plugins.owner_of(name).await
+        {
+            new.driver.name = driver;
+            self.create(new).await?;
+        }
+        Ok(())
+    }
+
+    /// The latest volumes that users have removed, so that the managers do not take them for lost.
+    pub fn removed(&self) -> Vec<String> {
+        self.shared.lock().removed.iter().cloned().collect()
+    }
+
     /// Size of a volume's files in bytes; `None` if they are not in the directory of this store.
     /// Blocks while it reads all directories.
     pub fn size(&self, volume: &Volume) -> Option<u64> {
@@ -299,7 +356,8 @@ impl VolumeStore {
     /// Creates a volume, or returns the existing one with the same driver and options. An empty name
     /// selects a random one.
     pub async fn create(&self, mut new: NewVolume) -> Result<Volume, Error> {
-        if new.name.is_empty() {
+        let is_new_name = new.name.is_empty();
+        if is_new_name {
             new.name = random_name();
             new.labels.insert(ANONYMOUS_LABEL.to_owned(), String::new());
         }
@@ -316,6 +374,13 @@ impl VolumeStore {
                     }),
                 };
             }
+        }
+        // Otherwise an empty local volume would hide the data of a plugin.
+        if !is_new_name
+            && new.driver == DriverConfig::default()
+            && let Some(driver) = self.shared.plugins.owner_of(&new.name).await
+        {
+            new.driver.name = driver;
         }
         let is_shared = match new.driver.binds_to_node() {
             Some(binds) => !binds,
@@ -423,7 +488,7 @@ impl VolumeStore {
             let shared = &removal.shared;
             let _writing = shared.begin_write();
             shared.directory.remove(&volume)?;
-            shared.lock().volumes.remove(&volume.name);
+            shared.lock().forget(&volume);
             shared.notify();
             this.report("destroy", &volume);
             Ok(())

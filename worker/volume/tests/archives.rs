@@ -35,11 +35,16 @@ fn text(store: &VolumeStore, name: &str) -> String {
 
 fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
     let mut archive = vec![];
-    store
-        .begin_export(name, true)
-        .unwrap()
-        .write(&mut archive)
-        .unwrap();
+    let export = store.begin_export(name).unwrap();
+    export.write(None, &mut archive).unwrap();
+    // A nearly full disk has no room for the copy.
+    if let Some(mut shadow) = export.shadow().unwrap() {
+        shadow.catch_up().unwrap();
+        shadow.finish().unwrap();
+        let mut of_copy = vec![];
+        export.write(Some(&shadow), &mut of_copy).unwrap();
+        assert!(of_copy == archive, "the copy has another archive");
+    }
     archive
 }
 
@@ -133,6 +138,46 @@ async fn names_of_attributes_are_escaped_as_by_gnu_tar() {
         let length = getxattr(&to, name, &mut value).unwrap();
         assert_eq!(&value[..length], name.as_bytes());
     }
+}
+
+#[tokio::test]
+async fn permissions_of_samba_and_lists_of_tar_are_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let from = create(&store, "db", "rows").await.join("text");
+    if setxattr(&from, "security.NTACL", b"4", XattrFlags::empty()).is_ok() {
+        import(&store, "copy", false, &export(&store, "db")).unwrap();
+        assert_eq!(
+            getxattr(
+                data(&store, "copy").join("text"),
+                "security.NTACL",
+                &mut [0; 8]
+            ),
+            Ok(1)
+        );
+    }
+    let with_list = |user: &str| {
+        let list = format!("user::rw-\nuser:{user}:rw-\ngroup::---\nmask::rw-\nother::---\n");
+        let mut archive = tar::Builder::new(vec![]);
+        archive
+            .append_pax_extensions([("SCHILY.acl.access", list.as_bytes())])
+            .unwrap();
+        archive.append_path_with_name(&from, "text").unwrap();
+        import(&store, user, false, &archive.into_inner().unwrap())
+    };
+    with_list("33").unwrap();
+    let list = getxattr(
+        data(&store, "33").join("text"),
+        "system.posix_acl_access",
+        &mut [0; 64],
+    );
+    assert_eq!(list, Ok(44));
+    assert!(
+        with_list("www-data")
+            .unwrap_err()
+            .to_string()
+            .contains("without its ID")
+    );
 }
 
 #[tokio::test]

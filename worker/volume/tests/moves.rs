@@ -180,9 +180,9 @@ async fn import_unlocks_the_copy_of_a_forgotten_move() {
     assert!(waiting.to_string().contains("--replace"), "{waiting}");
     let mut archive = vec![];
     source
-        .begin_export("db", true)
+        .begin_export("db")
         .unwrap()
-        .write(&mut archive)
+        .write(None, &mut archive)
         .unwrap();
     let import = source.begin_import("db", true).unwrap();
     import.read(archive.as_slice()).unwrap();

@@ -14,6 +14,7 @@ use types::volume::{ANONYMOUS_LABEL, DriverConfig};
 fn open(dir: &Path) -> VolumeStore {
     let plugins = PluginOptions {
         dir: dir.join("plugins"),
+        spec_dirs: vec![dir.join("specs")],
         ..PluginOptions::default()
     };
     VolumeStore::open(&dir.join("volumes"), plugins).unwrap()
@@ -185,7 +186,14 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
             let request = String::from_utf8_lossy(&request[..size]);
             let method = request.split([' ', '/']).nth(2).unwrap_or_default();
             received.lock().unwrap().push(method.to_owned());
-            let body = r#"{"Implements":["VolumeDriver"],"Mountpoint":"/srv"}"#;
+            // It already has the volume `old`, and writes as Go's decoder permits.
+            let body = match method {
+                "VolumeDriver.Get" if request.contains("\"old\"") => {
+                    r#"{"volume":{"name":"old"},"Err":null}"#
+                }
+                "VolumeDriver.List" => r#"{"Volumes":[{"Name":"old"}],"Capabilities":null}"#,
+                _ => r#"{"implements":["VolumeDriver"],"Mountpoint":"/srv"}"#,
+            };
             let head = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
             stream
                 .write_all((head.to_owned() + body).as_bytes())
@@ -381,4 +389,31 @@ async fn volumes_of_earlier_versions_open() {
         );
         assert!(lost.is_empty(), "{version}: {lost:?}");
     }
+}
+
+#[tokio::test]
+async fn volume_that_a_plugin_already_has_is_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let requests = start_plugin(dir.path(), "hidden");
+    let socket = dir.path().join("socket");
+    std::fs::rename(dir.path().join("plugins/hidden.sock"), &socket).unwrap();
+    std::fs::create_dir(dir.path().join("specs")).unwrap();
+    let spec = format!("\u{feff}unix://{}\r\n", socket.display());
+    std::fs::write(dir.path().join("specs/san.spec"), spec).unwrap();
+
+    let store = open(dir.path());
+    assert_eq!(store.drivers(), ["local", "san"]);
+    assert_eq!(store.of_plugins_only().await[0].volume.name, "old");
+    assert_eq!(store.create(new("old")).await.unwrap().driver, "san");
+    assert_eq!(store.create(new("other")).await.unwrap().driver, "local");
+    assert!(store.of_plugins_only().await.is_empty());
+    assert!(
+        !requests
+            .lock()
+            .unwrap()
+            .contains(&"VolumeDriver.Create".to_owned())
+    );
+
+    store.remove("other").await.unwrap();
+    assert_eq!(store.removed(), ["other"]);
 }

@@ -31,7 +31,11 @@ const NOT_FOUND: i32 = 127;
 
 fn find(request: &Request) -> Result<Arc<Exec>, Error> {
     let found = request.api.containers.execs.get(request.key());
-    found.ok_or_else(|| Error::not_found(format!("No such exec instance: {}", request.key())))
+    found.ok_or_else(|| unknown(request))
+}
+
+fn unknown(request: &Request) -> Error {
+    Error::not_found(format!("No such exec instance: {}", request.key()))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
@@ -229,6 +233,17 @@ pub(crate) async fn resize(request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let exec = find(&request)?;
+    let container = Target::find(
+        Arc::clone(&request.api),
+        request.origin,
+        exec.container.clone(),
+    );
+    if container
+        .await
+        .is_err_and(|error| error.status == http::StatusCode::NOT_FOUND)
+    {
+        return Err(unknown(&request));
+    }
     let (config, state) = (&exec.config, *exec.state.borrow());
     let exit_code = match state {
         State::Exited(code) => Some(code),

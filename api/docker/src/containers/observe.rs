@@ -23,9 +23,12 @@ use super::lookup::Target;
 use crate::logs::{self, Format};
 use crate::request::Request;
 use crate::response::{self, Answer, Response, ok};
+use crate::version::Version;
 use crate::wire::statistics::Statistics;
 use crate::{Error, frames};
 
+/// The first version in which the aliases of a container are only those of its user.
+const SEPARATE_ALIASES: Version = Version(45);
 const JSON: &str = "application/json";
 /// Time between two measurements, as in Docker.
 const STATISTICS_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,11 +45,37 @@ pub(crate) async fn inspect(mut request: Request) -> Answer {
         fields.insert("ExecIDs".to_owned(), json!(ids));
         document = Value::Object(fields).to_string();
     }
+    if request.version < SEPARATE_ALIASES
+        && let Ok(mut fields) = serde_json::from_str::<Value>(&document)
+    {
+        let networks = fields
+            .pointer_mut("/NetworkSettings/Networks")
+            .and_then(Value::as_object_mut);
+        networks
+            .into_iter()
+            .flat_map(Map::values_mut)
+            .for_each(add_own_names);
+        document = fields.to_string();
+    }
     let mut response = response::with_body(StatusCode::OK, document + "\n");
     response
         .headers_mut()
         .insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     Ok(response)
+}
+
+/// Adds the short ID and the hostname to the aliases on a network. They follow the name of the container.
+fn add_own_names(network: &mut Value) {
+    if let Some([_, others @ ..]) = network["DNSNames"].as_array().map(Vec::as_slice) {
+        let mut aliases = network["Aliases"].as_array().cloned().unwrap_or_default();
+        let missing: Vec<Value> = others
+            .iter()
+            .filter(|name| !aliases.contains(name))
+            .cloned()
+            .collect();
+        aliases.extend(missing);
+        network["Aliases"] = aliases.into();
+    }
 }
 
 pub(crate) async fn logs(mut request: Request) -> Answer {

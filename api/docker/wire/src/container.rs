@@ -185,7 +185,7 @@ impl NewContainer {
                 &host.extra_hosts,
                 syntax::host::host,
             )?,
-            init: host.init,
+            init: host.init.unwrap_or_default(),
             tty: self.tty,
             open_stdin: self.open_stdin,
             sysctls: host

@@ -103,7 +103,7 @@ pub struct HostConfig {
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,
     #[serde(skip_serializing_if = "is_default")]
-    pub init: bool,
+    pub init: Option<bool>,
 
     // Only requests have the following fields. Descriptions take them from the request.
     #[serde(skip_serializing)]

@@ -27,7 +27,17 @@ pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding>
             unreachable(node, volume, nodes, users)
         }
     });
-    findings.collect()
+    let missing = node.missing_volumes().iter().map(|name| {
+        let problem = format!(
+            "this node has returned without volume {name}, so no task that mounts it starts here"
+        );
+        Finding::error(
+            "volumes",
+            problem,
+            types::cluster::missing_volume_remedy(node, name),
+        )
+    });
+    missing.chain(findings).collect()
 }
 
 fn unreachable(
@@ -197,6 +207,13 @@ mod tests {
             problems(&nodes, db()),
             ["volume db-1 of service web is on this node, which is down"]
         );
+    }
+
+    #[test]
+    fn volume_that_a_running_node_has_lost_is_reported() {
+        let mut nodes = [holder(1, &[], 0)];
+        nodes[0].description.as_mut().unwrap().missing_volumes = vec!["db".to_owned()];
+        assert!(problems(&nodes, user("db", &[None]))[0].contains("without volume db"));
     }
 
     #[test]

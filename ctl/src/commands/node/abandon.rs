@@ -7,14 +7,14 @@ use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
 
-/// Give up volumes of a removed node, so that their tasks start without the data
+/// Give up volumes that were lost with a node or its disk, so that their tasks start without the data
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node abandon n4 db
 
 A task starts on a node that has a volume with this name, otherwise on an empty one.")]
 pub(crate) struct Abandon {
-    /// ID or hostname of the removed node
+    /// ID or hostname of the node, which can have been removed
     #[arg(value_name = "REMOVED_NODE")]
     node: String,
     /// Name of a volume

@@ -43,14 +43,9 @@ pub(crate) fn file(
         path: path.to_owned(),
         source,
     })?;
-    let text = std::str::from_utf8(&bytes).map_err(|error| {
-        let lines = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n');
-        (
-            lines.count(),
-            "it is not valid UTF-8: save the file as UTF-8".to_owned(),
-        )
-    });
-    let variables = text.and_then(|text| syntax::env::lines(text, local));
+    let text = types::text_file::decode(&bytes)
+        .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
+    let variables = syntax::env::lines(&text, local);
     variables.map_err(|(line, problem)| {
         Error::Usage(format!("{}, line {line}: {problem}", path.display()))
     })

@@ -1,8 +1,8 @@
-//! Volumes of removed nodes: tasks wait for them until a user gives them up.
+//! Volumes that were lost with a node or with its disk: tasks wait for them until a user gives them up.
 
 use std::collections::BTreeSet;
 
-use store::{Kind, State};
+use store::{Action, Kind, State};
 use types::cluster::LostVolume;
 use types::{Cluster, Node, NodeId};
 
@@ -22,24 +22,37 @@ impl ControlApi {
         all.filter(|lost| lost.node == node).cloned().collect()
     }
 
-    /// Gives up volumes of a removed node, so that their tasks start on other nodes.
+    /// Gives up volumes of a removed node, or those that a node has lost, so that their tasks start.
     ///
     /// # Errors
-    /// Fails if the node was not removed, or has no such volume. None is given up then.
+    /// Fails if one of them is not lost. None is given up then.
     pub async fn abandon_volumes(&self, key: &str, names: &[String]) -> Result<(), Error> {
         if names.is_empty() {
             return Err(Invalid::new("Volumes", "name at least one volume").into());
         }
+        let state = self.state();
+        if let Ok(node) = key::node(&state, key, self.status.self_id())
+            && !node.missing_volumes().is_empty()
+        {
+            check_known(key, names, node.missing_volumes())?;
+            let mut description = node.description.clone().unwrap_or_default();
+            description
+                .missing_volumes
+                .retain(|name| !names.contains(name));
+            let changed = Node {
+                description: Some(description),
+                ..Node::clone(node)
+            };
+            return self
+                .propose(vec![Action::Update(changed.into())])
+                .await
+                .map(drop);
+        }
         self.change_cluster(|cluster| {
             let node = removed_node(cluster, key)?.ok_or_else(|| self.has_no_lost_volumes(key))?;
             let of_node = cluster.lost_volumes.iter().filter(|lost| lost.node == node);
-            let known: Vec<_> = of_node.map(|lost| lost.name.as_str()).collect();
-            if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
-                return Err(Error::Precondition(format!(
-                    "no task waits for volume {name} of node {key}: select one of {}",
-                    known.join(", ")
-                )));
-            }
+            let known: Vec<_> = of_node.map(|lost| lost.name.clone()).collect();
+            check_known(key, names, &known)?;
             cluster
                 .lost_volumes
                 .retain(|lost| lost.node != node || !names.contains(&lost.name));
@@ -70,6 +83,16 @@ impl ControlApi {
                  shows for what a task waits"
             )
         })
+    }
+}
+
+fn check_known(key: &str, names: &[String], known: &[String]) -> Result<(), Error> {
+    match names.iter().find(|name| !known.contains(name)) {
+        None => Ok(()),
+        Some(name) => Err(Error::Precondition(format!(
+            "no task waits for volume {name} of node {key}: select one of {}",
+            known.join(", ")
+        ))),
     }
 }
 

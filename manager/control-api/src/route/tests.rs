@@ -211,6 +211,19 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
         api.update_secret(update("b.test")).await,
         "route a.test of service web",
     );
+    let mut expired = rcgen::CertificateParams::new(["a.test".to_owned()]).unwrap();
+    expired.not_after = rcgen::date_time_ymd(1976, 1, 1);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let pem = expired.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+    let data = api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok();
+    refused(
+        api.update_secret(UpdateContent {
+            data,
+            ..update("a.test")
+        })
+        .await,
+        "the present one is still valid",
+    );
     assert_eq!(
         api.update_secret(update("a.test")).await.unwrap().services,
         []
@@ -270,4 +283,23 @@ async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
         let changed = api.update_node(node.id, node.meta.version, spec);
         changed.await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn dns_must_name_only_addresses_of_proxies() {
+    let fixture = upgraded().await;
+    let [private, public, other]: [std::net::IpAddr; 3] =
+        ["10.0.0.1", "203.0.113.1", "2001:db8::9"].map(|text| text.parse().unwrap());
+    let mut node = Node::clone(fixture.store.state().managers().next().unwrap());
+    node.status.addr = Some(private);
+    node.description.as_mut().unwrap().network.public_addresses = vec![public];
+    assert_eq!(super::address_for_dns(&node), Some(public));
+    fixture.act(Action::Update(node.into())).await;
+    let spec = labeled("web", ROUTE, "a.test,tls=off");
+    fixture.api.create_service(spec).await.unwrap();
+
+    let state = fixture.store.state();
+    assert_eq!(super::dns_problem(&state, "a.test", &[public].into()), None);
+    let problem = super::dns_problem(&state, "a.test", &[public, other].into());
+    assert!(problem.unwrap().contains("2001:db8::9"));
 }

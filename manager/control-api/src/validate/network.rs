@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use store::subnets::VNIS_KEY;
-use types::network::{AddressPool, NetworkDriver, VNI_MAX};
+use types::network::{
+    AddressPool, NetworkDriver, PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION, VNI_MAX,
+};
 use types::{Labels, NetworkSpec};
 
 use super::{Checked, Invalid, labels, name};
@@ -120,6 +122,7 @@ fn combinations(spec: &NetworkSpec) -> Checked {
 /// Rejects unknown options. Otherwise, a typo in `encrypted` would result in plaintext traffic.
 fn options(spec: &NetworkSpec) -> Checked {
     let known: &[&str] = match spec.driver {
+        NetworkDriver::Overlay if spec.ingress => &[VNIS_KEY, PROXY_ADDRESS_OPTION],
         NetworkDriver::Overlay => &[VNIS_KEY],
         NetworkDriver::Macvlan => &["parent", "macvlan_mode"],
         NetworkDriver::Ipvlan => &["parent", "ipvlan_mode", "ipvlan_flag"],
@@ -147,6 +150,11 @@ fn options(spec: &NetworkSpec) -> Checked {
         }
         if key == VNIS_KEY {
             vnis(&field, value, spec.pools.len())?;
+        }
+        if key == PROXY_ADDRESS_OPTION && spec.proxy_address().is_none() {
+            let problem =
+                format!("{value:?} is not a private IPv4 address, such as {PROXY_ADDRESS_DEFAULT}");
+            return Err(Invalid::new(field, problem));
         }
         if key == "parent" {
             interface(&field, value)?;

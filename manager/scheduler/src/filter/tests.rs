@@ -241,6 +241,9 @@ fn first_rejecting_filter_is_returned() {
         spec.placement.platforms = vec![Platform::new("linux", "arm64")];
         spec.placement.max_replicas = 1;
         spec.container.init = true;
+        let mut mount = Mount::default();
+        mount.volume.driver_config.name = "cloud".into();
+        spec.container.mounts.push(mount);
     });
     let mut ports = vec![PublishedPort {
         published_port: 80,
@@ -253,6 +256,7 @@ fn first_rejecting_filter_is_returned() {
     let mut fixed = node(1);
     fixed.spec.availability = Availability::Pause;
     fixed.description.as_mut().unwrap().feature_level = 1;
+    fixed.description.as_mut().unwrap().volume_drivers = vec!["local".into()];
     let mut named = vec![];
     let mut spec = strict;
     for _ in Filter::ALL {
@@ -261,6 +265,7 @@ fn first_rejecting_filter_is_returned() {
         match filter {
             Filter::Ready => fixed.spec.availability = Availability::Active,
             Filter::Resource => spec.resources.reservations.nano_cpus = 0,
+            Filter::Plugin => spec.container.mounts.clear(),
             Filter::Constraint => spec.placement.constraints.clear(),
             Filter::Platform => spec.placement.platforms.clear(),
             Filter::HostPort => ports.clear(),
@@ -275,13 +280,13 @@ fn first_rejecting_filter_is_returned() {
 #[test]
 fn explanation_is_ordered_by_frequency() {
     let rejections = |counts| RejectionCounts { counts }.explain();
-    assert_eq!(rejections([0; 7]), "no suitable node");
+    assert_eq!(rejections([0; 8]), "no suitable node");
     assert_eq!(
-        rejections([1, 2, 0, 0, 0, 0, 0]),
+        rejections([1, 2, 0, 0, 0, 0, 0, 0]),
         "no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)"
     );
     assert_eq!(
-        rejections([2, 0, 2, 1, 0, 3, 1]),
+        rejections([2, 0, 0, 2, 1, 0, 3, 1]),
         "no suitable node (max replicas per node limit exceed; 2 nodes not available for new \
          tasks; scheduling constraints not satisfied on 2 nodes; unsupported platform on 1 node; \
          1 node needs a newer version)"

@@ -28,8 +28,9 @@ pub(super) fn replacement(
     let mut replaced = mounts.filter_map(|mount| {
         let name = name_on(target, mount, task).filter(|name| is_imported(target, name))?;
         let source = state.node(follow(state, predecessor(state, task, mount)?, &name)?)?;
-        let has_old_copy = source.id != target.id && volumes_of(state, source).contains(&name);
-        has_old_copy.then_some((source, name))
+        let had_copy =
+            volumes_of(state, source).contains(&name) || source.missing_volumes().contains(&name);
+        (had_copy && source.id != target.id).then_some((source, name))
     });
     let (source, first) = replaced.next()?;
     let nodes = state.nodes().map(AsRef::as_ref);

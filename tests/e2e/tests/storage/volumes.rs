@@ -42,6 +42,29 @@ fn wait_for_starts(lab: &Lab, count: usize) {
     .unwrap();
 }
 
+/// Restarts a node without its volumes, and waits until the task of `db` and `doctor` say so.
+fn lose_disk(lab: &mut Lab, node: usize) {
+    lab.node_mut(node).power_off();
+    std::fs::remove_dir_all(lab.node(node).state_dir().join("volumes")).unwrap();
+    lab.node_mut(node).power_on().unwrap();
+    lab.node(node).start_daemon().unwrap();
+    let name = lab.node(node).name();
+    for (command, expected) in [
+        (
+            "service ps --no-trunc db",
+            format!("node {name} no longer has"),
+        ),
+        ("doctor", "without volume db".to_owned()),
+    ] {
+        wait_for(&expected, || {
+            let text = lab.node(0).finish(command, "").text();
+            Ok(text.contains(&expected).then_some(()).ok_or(text))
+        })
+        .unwrap();
+    }
+    assert_eq!(lab.node(node).run("volume ls -q"), "");
+}
+
 #[test]
 fn task_returns_to_its_volume() {
     let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
@@ -70,6 +93,19 @@ fn task_returns_to_its_volume() {
     lab.node(home).start_daemon().unwrap();
     wait_for_starts(&lab, 3);
     assert_eq!(node_of(&lab, "db"), home, "after a power loss");
+
+    let archive = lab.dir().join("db.tar").display().to_string();
+    lab.node(home)
+        .run(&format!("volume export db --output {archive}"));
+    lose_disk(&mut lab, home);
+    let other = 3 - home;
+    lab.node(other).run(&format!("volume import db {archive}"));
+    wait_for_starts(&lab, 4);
+    assert_eq!(node_of(&lab, "db"), other, "after a restore");
+    lose_disk(&mut lab, other);
+    lab.node(0)
+        .run(&format!("node abandon {} db", lab.node(other).name()));
+    wait_for_starts(&lab, 1);
 
     lab.node(0).run("service rm db");
     lab.node(0).run("update --disconnect-grace 30s");

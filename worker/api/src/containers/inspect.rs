@@ -58,6 +58,7 @@ impl Containers {
         if let Some(local) = &local {
             // As requested. The numbers that the node has chosen are in the network settings.
             task.host_ports.clone_from(&local.spec.ports);
+            task.spec.clone_from(&local.spec.task);
         }
         let described = self.executor()?.inspect(task, container, image, with_size);
         let document = described.await;

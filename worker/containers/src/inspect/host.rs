@@ -12,6 +12,9 @@ impl Facts {
     pub(super) fn host_config(&self, shared: &Shared) -> HostConfig {
         let (task, runtime) = (&self.task.spec, &self.plan.spec);
         let mut config = HostConfig::of_task(task, &self.task.host_ports);
+        if !self.task.is_local() {
+            config.add_service(&task.container);
+        }
         config.log_config = LogDriver::of_task(task.log_driver.as_ref(), &shared.log_driver).into();
         config.network_mode = self.network_mode();
         config.shm_size = runtime.shm_size_bytes;

@@ -23,6 +23,7 @@ fn interface(network: Option<NetworkId>, addresses: &[&str]) -> Interface {
         on_link: vec![],
         gateways: vec![],
         mesh_gateways: vec![],
+        proxy_address: None,
         requested_mtu: None,
         sysctls: [].into(),
         link_local: vec![],

@@ -80,7 +80,7 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets bind mounts that contain the directory of the containers follow the node, as in Docker. Otherwise
+/// Lets bind mounts that contain the directory of the daemon, or lie in it, follow the node, as in Docker. Otherwise
 /// they would keep the mounts of other containers, which could then not be removed. `mounts` are those that
 /// [`plan`] has made of `spec`.
 pub(crate) fn follow_node(
@@ -96,7 +96,7 @@ pub(crate) fn follow_node(
             path, propagation, ..
         } = &mut mount.source
             && *propagation == Propagation::Private
-            && state_dir.starts_with(&*path)
+            && (state_dir.starts_with(&*path) || state_dir.parent().is_some_and(|all| path.starts_with(all)))
             // Later mounts would arrive writable.
             && requested.bind.recursive != BindRecursive::Readonly
         {
@@ -168,6 +168,12 @@ mod tests {
             ("/", Enabled, Requested::Rprivate, Requested::Rslave),
             ("/", Readonly, Requested::Rprivate, Requested::Rprivate),
             ("/var/lib", Enabled, Requested::Rprivate, Requested::Rslave),
+            (
+                "/var/lib/swarmd/volumes",
+                Enabled,
+                Requested::Rprivate,
+                Requested::Rslave,
+            ),
             ("/var/li", Enabled, Requested::Rprivate, Requested::Rprivate),
             ("/", Enabled, Requested::Rshared, Requested::Rshared),
         ] {
@@ -180,7 +186,7 @@ mod tests {
                 ..container_spec::Mount::default()
             });
             let mut mounts = [planned(source, requested)];
-            follow_node(&mut mounts, &spec, Path::new("/var/lib/swarmd"));
+            follow_node(&mut mounts, &spec, Path::new("/var/lib/swarmd/worker"));
             assert_eq!(mounts, [planned(source, expected)], "{source}");
         }
     }

@@ -59,6 +59,7 @@ impl Start {
             key_timing: KeyTiming::default(),
             wireguard: network_services::Wireguard::UserSpace,
             firewall: network_services::FirewallIntegration::On,
+            bridge_defaults: network_services::BridgeDefaults::default(),
             events: events::Journal::default(),
         };
         let networks = Networks::open(networks, &TaskGroup::default());

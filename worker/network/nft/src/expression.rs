@@ -347,6 +347,13 @@ impl Expressions {
         })
     }
 
+    /// Translates the source to the address in the register.
+    pub(crate) fn translate_source(self, family: u32, address: Register) -> Self {
+        self.push("nat", |a| {
+            a.number(1, 0).number(2, family).number(3, address.number());
+        })
+    }
+
     /// Translates the source to the outgoing address.
     pub(crate) fn masquerade(self) -> Self {
         self.push("masq", |_| {})

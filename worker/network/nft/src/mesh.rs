@@ -30,7 +30,7 @@ mod node_nat;
 mod return_path;
 
 pub use node_nat::{NodeBridges, NodeNat, Outbound, Subnet};
-pub use return_path::{ReplyHook, ReturnPath};
+pub use return_path::{ProxyAddress, ReplyHook, ReturnPath};
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -261,7 +261,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         ));
     }
     let is_default = DEFAULT_BRIDGE_NAMES.contains(&network.as_str());
-    if is_default && !(aliases.is_empty() && ips.is_empty() && link_local_ips.is_empty()) {
+    if is_default && !(aliases.is_empty() && ips.is_empty()) {
         return invalid(
             "the default bridge supports neither aliases nor requested addresses: create a network",
         );

@@ -20,7 +20,7 @@ pub use network::{
     machine_subnets,
 };
 pub use networks::containers::PortConflict;
-pub use networks::local::{LocalEndpoint, LocalNetwork, LocalNetworkError};
+pub use networks::local::{BridgeDefaults, LocalEndpoint, LocalNetwork, LocalNetworkError};
 pub use networks::{Networks, Options, attachments, default_sysctls};
 pub use resolv_conf::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf};
 pub use wireguard_keys::KeyTiming;

@@ -51,6 +51,7 @@ pub struct Networks {
     /// Those on networks of the swarm.
     swarm: SwarmAttachments,
     process: Option<DatapathServices>,
+    bridge_defaults: local::BridgeDefaults,
     events: Journal,
     /// Users see it as the creation time of the predefined networks.
     opened_at: Timestamp,
@@ -69,6 +70,7 @@ pub struct Options {
     /// The implementation that encrypts networks.
     pub wireguard: Wireguard,
     pub firewall: FirewallIntegration,
+    pub bridge_defaults: local::BridgeDefaults,
     /// Receives the events of networks that belong to this node only.
     pub events: Journal,
 }
@@ -107,6 +109,7 @@ impl Networks {
             key_timing,
             wireguard,
             firewall,
+            bridge_defaults,
             events,
         } = options;
         tracing::info!(%wireguard, "selected the WireGuard implementation for encrypted networks");
@@ -162,6 +165,7 @@ impl Networks {
             containers,
             swarm: SwarmAttachments::default(),
             process,
+            bridge_defaults,
             events,
             opened_at: Timestamp::now(),
         })
@@ -352,6 +356,7 @@ impl NodeNetworks for Networks {
             data_path: known.data_path.clone(),
             wireguard_keys: encryption.map_or_else(Vec::new, Encryption::describe),
             machine_subnets,
+            public_addresses: self.network.public_addresses(),
         }
     }
 

@@ -328,6 +328,7 @@ fn container(number: u128, address: &str) -> Sandbox {
         on_link: vec![],
         gateways: vec![],
         mesh_gateways: vec![],
+        proxy_address: None,
         requested_mtu: None,
         sysctls: BTreeMap::new(),
     };

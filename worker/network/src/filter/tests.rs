@@ -137,6 +137,7 @@ fn dns_queries_are_redirected_to_the_server_port() {
             on_link: vec![],
             gateways: vec![],
             mesh_gateways: vec![],
+            proxy_address: None,
             requested_mtu: None,
             link_local: vec![],
         };

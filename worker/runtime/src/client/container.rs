@@ -443,6 +443,12 @@ impl Container {
     }
 
     fn failed(&self, fault: RuntimeError) -> Error {
+        // The init process can exit before the shim has noticed.
+        if fault.step == crate::Step::Exec
+            && fault.errno == Some(rustix::io::Errno::SRCH.raw_os_error())
+        {
+            return Error::Ended(self.inner.id.clone());
+        }
         Error::Fault {
             id: self.inner.id.clone(),
             fault,

@@ -1,4 +1,7 @@
 //! Pauses that the daemon needs for a while, for example to read a volume. They never outlast it.
+//!
+//! A file in the directory of the container marks the pause, and the daemon touches it every second. If that stops,
+//! the shim removes the file and continues the container. Shims of earlier versions leave that to the next daemon.
 
 use files::failed_to;
 
@@ -6,22 +9,34 @@ use super::Error;
 use super::container::Container;
 use super::shared::Shared;
 use crate::cgroup::Cgroup;
-
-/// Exists in the directory of a container while it is held.
-const HELD_FILE: &str = "held";
+use crate::state::HELD_FILE;
 
 impl Container {
-    /// Pauses the container until [`Self::release`], or until the next daemon starts.
+    /// Pauses the container until [`Self::release`], as long as the caller repeats [`Self::extend_hold`].
     pub async fn hold(&self) -> Result<(), Error> {
         // Not synced, because no container survives a crash of the machine.
         let marker = self.dir().join(HELD_FILE);
         std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
-        let paused = self.pause(true).await;
+        // This request makes the shim look for the marker.
+        let paused = match self.phase().await {
+            Ok(_) => self.pause(true).await,
+            Err(error) => Err(error),
+        };
         if paused.is_err() {
             // Some processes may have stopped. The first error has the reason.
             drop(self.release().await);
         }
         paused
+    }
+
+    /// Tells the shim that the daemon still needs the pause. Returns false if that has ended.
+    pub fn extend_hold(&self) -> bool {
+        // Truncating sets its time.
+        let marker = std::fs::File::options()
+            .write(true)
+            .truncate(true)
+            .open(self.dir().join(HELD_FILE));
+        marker.is_ok()
     }
 
     /// Continues a container after [`Self::hold`].

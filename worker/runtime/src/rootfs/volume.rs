@@ -237,6 +237,11 @@ fn part(whole: &ContainerRoot, volume: &VolumeMount) -> Result<OwnedFd> {
     if subpath.is_empty() {
         return detached_tree(whole).during(Step::Mount, target);
     }
+    // In an image, absolute links refer to its own root.
+    if !matches!(volume.data, VolumeData::Image(_)) && whole.is_left_by(subpath) {
+        let reason = format!("a link on the subpath {subpath:?} leads out of the volume");
+        return Err(RuntimeError::refuse(Step::Mount, target, reason));
+    }
     let Some(found) = whole.find(Step::Mount, subpath)? else {
         let reason = format!("the volume has no file or directory {subpath:?}");
         return Err(RuntimeError::refuse(Step::Mount, target, reason));

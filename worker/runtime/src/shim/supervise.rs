@@ -4,6 +4,7 @@ use super::SIGNALS;
 use super::attach::{AttachedClient, AttachedClients};
 use super::clients::{ClientRequest, Clients};
 use super::exec::{Execs, RunningContainer};
+use super::hold::HoldWatch;
 use super::launch::{Launched, read_available_message};
 use super::output::{Buffers, Output};
 use crate::cgroup::Cgroup;
@@ -51,6 +52,7 @@ struct Supervisor {
     kill_at_ms: Option<u64>,
     /// Time at which memory is returned.
     trim_at_ms: Option<u64>,
+    hold: HoldWatch,
 }
 
 /// Supervises a created container. Returns after it has exited and only its directory is left.
@@ -88,6 +90,7 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
         fault: None,
         kill_at_ms: None,
         trim_at_ms: None,
+        hold: HoldWatch::default(),
     };
     loop {
         if let Some(status) = supervisor.turn()? {
@@ -113,6 +116,7 @@ impl Supervisor {
             self.log.shrink();
             syscall::release_unused_memory();
         }
+        self.hold.advance(&self.cgroup, now_ms);
         self.pump(now_ms);
         self.log.advance(now_ms);
         self.execs.pump(now_ms, &mut self.clients);
@@ -161,6 +165,7 @@ impl Supervisor {
         let deadlines_ms = [
             self.kill_at_ms,
             self.trim_at_ms,
+            self.hold.deadline_ms(),
             self.execs.deadline_ms(),
             self.log.deadline_ms(),
         ];
@@ -237,10 +242,13 @@ impl Supervisor {
                 },
                 Err(fault) => Reply::Failed { fault },
             },
-            Request::State => Reply::State {
-                phase: self.phase,
-                pid: self.pid,
-            },
+            Request::State => {
+                self.hold.look(syscall::monotonic_ms());
+                Reply::State {
+                    phase: self.phase,
+                    pid: self.pid,
+                }
+            }
             Request::Wait => return self.clients.wait(client),
             Request::Unknown => Reply::Failed {
                 fault: RuntimeError::refuse(

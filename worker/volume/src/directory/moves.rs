@@ -54,10 +54,11 @@ impl Directory {
         std::fs::rename(&place, self.0.join(new)).map_err(failed_to("rename", &place))
     }
 
-    /// Free space for volumes in bytes.
-    pub(crate) fn free_bytes(&self) -> Result<u64, FileError> {
+    /// Free space for volumes, and the size of their file system, in bytes.
+    pub(crate) fn space(&self) -> Result<(u64, u64), FileError> {
         let found = rustix::fs::statvfs(&self.0).map_err(io::Error::from);
         let found = found.map_err(failed_to("measure", &self.0))?;
-        Ok(found.f_bavail.saturating_mul(found.f_frsize))
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
     }
 }

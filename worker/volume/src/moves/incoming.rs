@@ -123,7 +123,7 @@ impl Incoming {
 
     fn check_space(&self, bytes: u64) -> Result<(), Error> {
         let needed = bytes.saturating_add(bytes / 20 + SPARE_BYTES);
-        let free = self.store.shared.directory.free_bytes()?;
+        let (free, _) = self.store.shared.directory.space()?;
         if free < needed {
             return Err(Error::NoSpace {
                 needed_mib: needed.div_ceil(1 << 20),

@@ -50,6 +50,14 @@ impl Managed {
         !is_valid_volume_name(driver) && !self.0.borrow().contains_key(driver)
     }
 
+    pub(super) fn enabled(&self) -> Vec<String> {
+        let all = self.0.borrow();
+        let enabled = all
+            .iter()
+            .filter(|(_, plugin)| plugin.state != PluginState::Disabled);
+        enabled.map(|(name, _)| name.clone()).collect()
+    }
+
     pub(super) fn is_ready(&self, driver: &str) -> bool {
         let all = self.0.borrow();
         all.get(driver)

@@ -38,6 +38,7 @@ fn plugins(response: &'static str, repeats: bool) -> (tempfile::TempDir, Plugins
     };
     let options = PluginOptions {
         dir: dir.path().to_owned(),
+        spec_dirs: vec![],
         change_max: limit,
         query_max: limit,
     };

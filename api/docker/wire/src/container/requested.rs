@@ -117,7 +117,7 @@ impl NewContainer {
             ("DnsSearch", json!(host.dns_search)),
             ("ExtraHosts", json!(host.extra_hosts)),
             ("GroupAdd", json!(host.group_add)),
-            ("Init", json!(host.init)),
+            ("Init", json!(host.init.unwrap_or_default())),
             ("Isolation", json!(host.isolation)),
             ("Mounts", json!(host.mounts)),
             ("PortBindings", json!(host.port_bindings)),

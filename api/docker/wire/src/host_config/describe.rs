@@ -33,6 +33,13 @@ impl HostConfig {
         config
     }
 
+    /// Shows all mounts and `Init`, as Docker does for the tasks of services.
+    pub fn add_service(&mut self, spec: &ContainerSpec) {
+        self.binds.clear();
+        self.mounts = spec.mounts.iter().map(Into::into).collect();
+        self.init = Some(spec.init);
+    }
+
     fn of_container(spec: &ContainerSpec) -> Self {
         let ContainerSpec {
             groups,
@@ -99,7 +106,7 @@ impl HostConfig {
             devices: devices.clone(),
             device_cgroup_rules: texts(device_cgroup_rules),
             ulimits: ulimits.iter().map(Into::into).collect(),
-            init: *init,
+            init: init.then_some(true),
             ..Self::default()
         }
     }

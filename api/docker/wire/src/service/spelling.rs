@@ -35,6 +35,13 @@ const OPTIONAL: [&str; 10] = [
     ENDPOINT,
 ];
 
+/// Objects that answers also have if they are empty, unless the request lacks them. Docker's client always sends
+/// both, and programs in Go read their fields without a check.
+const RESOURCES: [&str; 2] = [
+    "/TaskTemplate/Resources/Limits",
+    "/TaskTemplate/Resources/Reservations",
+];
+
 /// Fields of the container whose values have several forms.
 const AMBIGUOUS: [&str; 8] = [
     "CapabilityAdd",
@@ -78,6 +85,7 @@ impl ServiceSpec {
         }
         let omitted = OPTIONAL
             .into_iter()
+            .chain(RESOURCES)
             .filter(|pointer| !has(request, pointer));
         spelling.omitted = omitted.map(str::to_owned).collect();
         spec.spelling.0 = if is_default(&spelling) {
@@ -110,6 +118,17 @@ pub(super) fn shown(spec: &StoredSpec, with_defaults: bool) -> Value {
             && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
         {
             fields.shift_remove(name);
+        }
+    }
+    for pointer in RESOURCES {
+        if spelling
+            .omitted
+            .iter()
+            .all(|omitted| !pointer.starts_with(omitted))
+            && let Some((parent, name)) = pointer.rsplit_once('/')
+            && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
+        {
+            fields.entry(name).or_insert(json!({}));
         }
     }
     let container = &mut shown["TaskTemplate"]["ContainerSpec"];

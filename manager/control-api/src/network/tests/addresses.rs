@@ -101,11 +101,11 @@ async fn conflicting_networks_are_rejected() {
         &fixture,
         network("c", |s| {
             s.driver = NetworkDriver::Bridge;
-            s.config_from = Some("nothing".into());
+            s.config_from = Some("in".into());
         }),
     )
     .await;
-    assert!(missing.contains("network nothing"), "{missing}");
+    assert!(missing.contains("network in (created with"), "{missing}");
     let parent = |s: &mut NetworkSpec| {
         s.driver = NetworkDriver::Macvlan;
         s.options.insert("parent".into(), "eth0".into());

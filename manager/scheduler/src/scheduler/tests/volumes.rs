@@ -290,3 +290,58 @@ fn new_replicas_take_one_import_each() {
     let nodes = BTreeSet::from([bench.node_of(1), bench.node_of(2)]);
     assert_eq!(nodes, BTreeSet::from([Some(2), Some(3)]));
 }
+
+impl Bench {
+    /// A service whose slot 1 ran on node 2, which registers again without `db`, and names these as removed.
+    fn without_disk(removed: &[&str]) -> Self {
+        let mut bench = Self::new(3);
+        let mut service = types::testing::service(1);
+        service.spec.task = with_volume("db", "");
+        bench.create(vec![ended(2, 1, &service.spec.task, 2)]);
+        bench.apply(vec![Action::Create(service.into())]);
+        bench.has_volumes(2, &[("db", false), ("unused", false)]);
+        let state = bench.state.clone();
+        bench.node_is(2, |node| {
+            let mut new = node.description.clone().unwrap();
+            new.volumes.clear();
+            new.removed_volumes = removed.iter().map(|name| (*name).to_owned()).collect();
+            crate::note_missing_volumes(&state, node, &mut new, crate::Occasion::Registration);
+            node.description = Some(new);
+        });
+        bench
+    }
+}
+
+#[test]
+fn task_never_starts_on_a_node_that_has_lost_its_volume() {
+    let spec = with_volume("db", "");
+    let successor = task(1, 1, &spec);
+    let of_other_service = task(1, 2, &spec);
+    let of_global_service = Task {
+        node_id: Some(NodeId::from_number(2)),
+        slot: 0,
+        ..task(1, 2, &spec)
+    };
+    for waiting in [successor, of_other_service, of_global_service] {
+        let mut bench = Bench::without_disk(&[]);
+        bench.create(vec![waiting]);
+        bench.step();
+        let (state, reason) = bench.status(1);
+        assert!(
+            state < TaskState::Assigned && reason.contains("node abandon"),
+            "{state} {reason}"
+        );
+    }
+}
+
+#[test]
+fn lost_volume_is_replaced_by_an_import_or_given_up_by_its_removal() {
+    let mut bench = Bench::without_disk(&[]);
+    bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+    bench.has_import(3, 5000);
+    assert_eq!(bench.node_of(1), Some(3));
+
+    let mut bench = Bench::without_disk(&["db"]);
+    bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+    assert_eq!(bench.node_of(1), Some(2));
+}

@@ -4,9 +4,12 @@ mod slow;
 
 use std::path::PathBuf;
 
-use harness::{Lab, Node, wait_for, words};
+use harness::{Lab, Node, eventually, wait_for, words};
 
 use super::node_of;
+
+const SIGCONT: i32 = 18;
+const SIGSTOP: i32 = 19;
 
 /// Appends the name of its container to two volumes. After its stop signal, it writes once more, and waits while
 /// the file `hold` exists.
@@ -115,30 +118,79 @@ fn assert_state(node: &Node, expected: &str) {
     assert_eq!(described.trim(), expected);
 }
 
-pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
-    let ((node, _), manager) = (writer.nodes(), writer.lab.node(0));
-    // The export reads this before the log, and waits because it fits into no buffer.
-    let ballast = file(node, "rows", "ballast");
-    std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
+/// An export of `rows`, and its first bytes.
+fn stalled_export(node: &Node) -> (std::process::Child, Vec<u8>) {
     let mut command = node.ctl_command(&words("volume export rows --output -"));
     let mut client = command
         .stdout(std::process::Stdio::piped())
         .spawn()
         .unwrap();
-    let mut output = client.stdout.take().unwrap();
-    let mut archive = vec![0; 512];
-    std::io::Read::read_exact(&mut output, &mut archive).unwrap();
-    let paused = std::fs::read(file(node, "rows", "log")).unwrap();
+    let mut start = vec![0; 512];
+    std::io::Read::read_exact(client.stdout.as_mut().unwrap(), &mut start).unwrap();
+    (client, start)
+}
+
+/// Has the effect of a disk without room for the copy of a volume. Returns the file that must be removed.
+fn prevent_copies(node: &Node) -> PathBuf {
+    let path = node.state_dir().join("volumes/.imports");
+    drop(std::fs::remove_dir(&path));
+    std::fs::write(&path, "").unwrap();
+    path
+}
+
+/// Neither a client that reads nothing nor a daemon that hangs keeps the task paused.
+pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
+    let (node, _) = writer.nodes();
+    std::fs::write(file(node, "rows", "ballast"), vec![1_u8; 32 << 20]).unwrap();
+    prevent_copies(node);
+    let daemon = node.pids_of("swarmd").unwrap()[0];
+    for signal in [SIGCONT, SIGSTOP] {
+        let (client, _) = stalled_export(node);
+        assert!(
+            node.finish("doctor", "")
+                .text()
+                .contains("paused for its export")
+        );
+        let paused = std::fs::read(file(node, "rows", "log")).unwrap();
+        node.signal(daemon, signal).unwrap();
+        eventually("the next write", || {
+            Ok(std::fs::read(file(node, "rows", "log"))? != paused)
+        })
+        .unwrap();
+        node.signal(daemon, SIGCONT).unwrap();
+        assert!(!client.wait_with_output().unwrap().status.success());
+    }
+}
+
+pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
+    let ((node, _), manager) = (writer.nodes(), writer.lab.node(0));
+    // The export reads this before the log, and waits because it fits into no buffer.
+    let ballast = file(node, "rows", "ballast");
+    std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
+    let (mut client, _) = stalled_export(node);
+    let before = std::fs::read(file(node, "rows", "log")).unwrap();
+    eventually("a write beside a stalled export", || {
+        Ok(std::fs::read(file(node, "rows", "log"))? != before)
+    })
+    .unwrap();
+    assert_state(node, "running");
     node.refuses("volume export --pause=false rows", "it is being exported");
     node.refuses("volume export absent", "volume ls --all-nodes");
+    std::io::copy(client.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap();
+    assert!(client.wait().unwrap().success());
+
+    let obstacle = prevent_copies(node);
+    let (mut client, mut archive) = stalled_export(node);
+    let paused = std::fs::read(file(node, "rows", "log")).unwrap();
     assert_state(node, "paused");
     node.refuses(
         "exec writer.1 /bin/busybox true",
         "is paused for the export",
     );
-    std::io::copy(&mut output, &mut archive).unwrap();
+    std::io::copy(client.stdout.as_mut().unwrap(), &mut archive).unwrap();
     assert!(client.wait().unwrap().success());
     assert_state(node, "running");
+    std::fs::remove_file(obstacle).unwrap();
     std::fs::remove_file(ballast).unwrap();
     wait_for("the next write", || {
         let now = std::fs::read(file(node, "rows", "log"))?;

@@ -104,3 +104,14 @@ fn databases_return_to_their_data() {
     lab.node(homes[0]).start_daemon().unwrap();
     check(&lab, "after a power loss");
 }
+
+#[test]
+fn pause_of_an_export_ends_without_its_client_and_its_daemon() {
+    let Some(mut lab) = harness::has_containers().then(swarm_e2e::lab).flatten() else {
+        return;
+    };
+    lab.form_swarm(1, 2).unwrap();
+    lab.load_image(&harness::image::ImageRecipe::busybox())
+        .unwrap();
+    super::moves::pause_ends_by_itself(&super::moves::Writer::create(&lab));
+}

@@ -59,6 +59,8 @@ pub struct Outbound {
     pub isolated: bool,
     /// Whether packets leave the node with its address instead of that of their container.
     pub masquerades: bool,
+    /// That address, instead of the one that the route has.
+    pub source: Option<IpAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -379,7 +381,13 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
             rules.push(match_output(hairpin, Compare::Equal, bridge).masquerade());
             if outbound.masquerades {
                 let out = coming_from(layout, Expressions::default(), *subnet);
-                rules.push(match_output(out, Compare::Different, bridge).masquerade());
+                let out = match_output(out, Compare::Different, bridge);
+                rules.push(match outbound.source {
+                    Some(source) if family_of(source) == layout.family => out
+                        .constant(Register(0), &crate::expression::address_bytes(source))
+                        .translate_source(layout.family.number().into(), Register(0)),
+                    Some(_) | None => out.masquerade(),
+                });
             }
         }
     }

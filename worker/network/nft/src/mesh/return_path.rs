@@ -1,6 +1,6 @@
 //! In a task's namespace: answers go to the node that was asked, known by its MAC address.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::BorrowedFd;
 
 use super::{
@@ -20,6 +20,19 @@ const TABLE: &str = "swarm-way-back";
 
 /// Priority of iptables' mangle table.
 const PRIORITY_MANGLE: i32 = -150;
+
+/// Priority at which iptables translates sources.
+const PRIORITY_SOURCE: i32 = 100;
+
+const TCP: u8 = 6;
+
+/// The address under which the program of a task sees the proxies of routes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProxyAddress {
+    /// The address of all nodes on the ingress network.
+    pub real: Ipv4Addr,
+    pub shown: Ipv4Addr,
+}
 
 /// The place where replies get the MAC address of their node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,11 +95,17 @@ impl ReturnPath {
         &mut self,
         interface: &str,
         sends_from: &[IpAddr],
+        proxy: Option<ProxyAddress>,
         hook: ReplyHook,
     ) -> Result<Applied> {
         check_interface(interface)?;
-        self.forwarder
-            .replace(rules(interface, sends_from, hook), Services::new())
+        let mut rules = rules(interface, sends_from, hook);
+        if let Some(proxy) = proxy {
+            let hook = Hook::new("nat", Hook::INPUT, PRIORITY_SOURCE);
+            let inet = rules.table(Family::Inet, TABLE);
+            inet.chain("proxy", Some(hook), vec![show_proxy(interface, proxy)]);
+        }
+        self.forwarder.replace(rules, Services::new())
     }
 
     /// Compares the kernel with the last applied state.
@@ -228,7 +247,6 @@ fn from_node(interface: &str) -> Expressions {
 /// socket in TIME_WAIT. That socket rejects the SYN because of its timestamp, and the client waits
 /// for a second. Connections to servers that listen on a single address are not changed.
 fn call_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
-    const TCP: u8 = 6;
     let family = family_of(subnet.address).number();
     // The last four bytes of the source MAC address are the index of the node. An IPv6 address
     // includes the surrounding bytes, which the mask clears.
@@ -245,6 +263,22 @@ fn call_tcp_by_node(interface: &str, subnet: Subnet) -> Expressions {
         .payload(Register(0), Header::Link, offset, length)
         .bits(Register(0), &mask, &address_bytes(subnet.address))
         .translate_destination(u32::from(family), Register(0), None)
+}
+
+/// Translates the source of TCP connections from the nodes themselves. Their replies have the mark of the mesh, so
+/// the address needs no route, and can also exist on another network.
+fn show_proxy(interface: &str, proxy: ProxyAddress) -> Expressions {
+    const IPV4_SOURCE: u32 = 12;
+    let family = family_of(proxy.real.into()).number();
+    Expressions::default()
+        .interface(Register(0), Meta::InputName, Compare::Equal, interface)
+        .meta(Register(0), Meta::Family)
+        .equals(Register(0), &[family])
+        .protocol_is(Register(0), TCP)
+        .payload(Register(0), Header::Network, IPV4_SOURCE, 4)
+        .equals(Register(0), &proxy.real.octets())
+        .constant(Register(0), &proxy.shown.octets())
+        .translate_source(u32::from(family), Register(0))
 }
 
 /// Translates UDP packets of the mesh to this address of the namespace.

@@ -70,7 +70,7 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
     Balancer::open(namespace.fd(), 1)?.replace(all)?;
     namespace.ip("link add ing0 type veth peer name ing1")?;
     let sends_from = ["172.30.0.2".parse()?, "fd30::2".parse()?];
-    ReturnPath::open(namespace.fd())?.install("ing0", &sends_from, ReplyHook::Egress)?;
+    ReturnPath::open(namespace.fd())?.install("ing0", &sends_from, None, ReplyHook::Egress)?;
     let listed = namespace.list_rules()?;
     for expected in [
         "table ip swarm-balancer",
@@ -159,6 +159,7 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         index: 1,
         ingress: Some("ingress".to_owned()),
         outbound: vec![Outbound {
+            source: None,
             bridge: "out".to_owned(),
             subnets: vec![subnet("172.30.0.0", 20)?, subnet("fd30::", 64)?],
             isolated: true,
@@ -177,7 +178,11 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
     })?;
     SourceGuard::open(namespace.fd())?.replace("sw-", &port_policy()?)?;
     HostFirewall::open(namespace.fd())?.replace(&host_policy()?)?;
-    let listed = namespace.list_rules()?;
+    check_listing(&namespace.list_rules()?);
+    Ok(())
+}
+
+fn check_listing(listed: &str) {
     for expected in [
         "table bridge swarm-sources",
         "iifname != \"sw-*\" accept",
@@ -194,5 +199,4 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         assert!(listed.contains(expected), "{expected} is missing: {listed}");
     }
     assert!(!listed.contains("invalid"), "{listed}");
-    Ok(())
 }

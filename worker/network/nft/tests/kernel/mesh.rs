@@ -87,6 +87,7 @@ impl Mesh {
             way_back.install(
                 "ing0",
                 &["172.30.0.2".parse()?, "fd30::2".parse()?],
+                None,
                 ReplyHook::Egress,
             )?;
         }

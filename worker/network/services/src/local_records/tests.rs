@@ -40,6 +40,7 @@ fn interface(network: NetworkId, address: &str) -> Interface {
         on_link: vec![],
         gateways: vec![],
         mesh_gateways: vec![],
+        proxy_address: None,
         requested_mtu: None,
         sysctls: [].into(),
         link_local: vec![],

@@ -270,6 +270,8 @@ impl Networks {
         let first = request.attachments.first();
         let options = first.and_then(|one| Some(&networks.get(&one.network)?.spec.options));
         let address = options.and_then(|options| options.get(HOST_ADDRESS_OPTION)?.parse().ok());
+        let is_default = first.is_none_or(|one| one.network == network::DEFAULT_BRIDGE);
+        let address = address.or(self.bridge_defaults.address.filter(|_| is_default));
         let ranges = request.port_ranges.iter_mut().map(|range| &mut range.port);
         for port in request.host_ports.iter_mut().chain(ranges) {
             port.host_ip = port.host_ip.or(address);

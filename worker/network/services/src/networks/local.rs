@@ -17,6 +17,7 @@ use crate::container_networks::DEFAULT_BRIDGE_NAMES;
 
 mod options;
 
+pub use options::BridgeDefaults;
 pub(crate) use options::HOST_ADDRESS_OPTION;
 
 const NAME_BYTES_MAX: usize = 128;
@@ -72,7 +73,8 @@ impl Networks {
     /// # Errors
     /// If the spec is invalid, or the name or a subnet is in use.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId> {
-        let spec = configured(spec, &self.network.networks())?;
+        let mut spec = configured(spec, &self.network.networks())?;
+        self.bridge_defaults.apply(&mut spec);
         check(&spec)?;
         if predefined(&spec.name).is_some() {
             return Err(LocalNetworkError::Refused(format!(

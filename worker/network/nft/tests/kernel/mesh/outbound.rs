@@ -26,6 +26,7 @@ fn containers_have_outbound_access_only() -> Result<()> {
     };
     let wanted = NodeBridges {
         outbound: vec![Outbound {
+            source: None,
             masquerades: true,
             bridge: "outbound".to_owned(),
             subnets: vec![subnet("172.30.0.0", 24), subnet("fd30:1e::", 64)],

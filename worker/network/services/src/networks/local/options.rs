@@ -1,10 +1,10 @@
 //! Validates the driver options of networks that belong to this node only.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use network::{
     BRIDGE_NAME_OPTION, DEFAULT_BRIDGE, INTERFACE_PREFIX_OPTION, ISOLATION_OPTION, LinkName,
-    MASQUERADE_OPTION, is_bridge_name, is_interface_name,
+    MASQUERADE_OPTION, SOURCE_OPTION, is_bridge_name, is_interface_name,
 };
 use types::network::NetworkDriver;
 use types::{Labels, NetworkSpec};
@@ -23,10 +23,44 @@ const BRIDGE_OPTIONS: &[&str] = &[
     HOST_ADDRESS_OPTION,
     BRIDGE_NAME_OPTION,
     MASQUERADE_OPTION,
+    SOURCE_OPTION,
     DEFAULT_OPTION,
     GATEWAY_V4_OPTION,
     GATEWAY_V6_OPTION,
 ];
+
+/// The settings of the daemon for the bridges of this node.
+#[derive(Clone, Debug, Default)]
+pub struct BridgeDefaults {
+    /// The address at which containers on the default bridge publish ports that have none.
+    pub address: Option<IpAddr>,
+    /// Options of new networks.
+    pub options: Labels,
+}
+
+impl BridgeDefaults {
+    /// Reads and checks `bridge=KEY=VALUE`.
+    pub fn parse_option(text: &str) -> Result<(String, String), String> {
+        let option = text
+            .strip_prefix("bridge=")
+            .and_then(|rest| rest.split_once('='));
+        let (key, value) = option.ok_or("use bridge=KEY=VALUE: other drivers have no defaults")?;
+        let option = (key.to_owned(), value.to_owned());
+        check(&NetworkSpec {
+            driver: NetworkDriver::Bridge,
+            options: [option.clone()].into(),
+            ..NetworkSpec::default()
+        })?;
+        Ok(option)
+    }
+
+    pub(super) fn apply(&self, spec: &mut NetworkSpec) {
+        if spec.driver == NetworkDriver::Bridge && !spec.config_only {
+            let own = std::mem::replace(&mut spec.options, self.options.clone());
+            spec.options.extend(own);
+        }
+    }
+}
 
 /// The settings of the default bridge, by which clients also recognize it.
 pub(super) fn of_default_bridge() -> Labels {
@@ -82,7 +116,9 @@ fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
         ISOLATION_OPTION | MASQUERADE_OPTION => {
             (["true", "false"].contains(&value), "true or false")
         }
-        HOST_ADDRESS_OPTION => (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address"),
+        HOST_ADDRESS_OPTION | SOURCE_OPTION => {
+            (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address")
+        }
         MTU_OPTION | "mtu" => (
             value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
             "576 to 65535",

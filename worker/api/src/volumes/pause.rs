@@ -1,0 +1,180 @@
+//! Exports a volume whose containers must not write in the meantime.
+//!
+//! They are only paused for the last pass of a [`Shadow`], so the pause never waits for the client. Without room for
+//! that copy, they stay paused while the client reads, until it makes no progress.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use background::on_thread;
+use local::State;
+use runtime::Container;
+use tokio::time::{Instant, sleep};
+use volume::{Export, Shadow};
+
+use super::archives::conflict;
+use crate::{ContainerParts, Error, ErrorKind};
+
+/// Longest pause for the last pass of a copy.
+const PASS_MAX: Duration = Duration::from_secs(60);
+/// Longest time in a pause in which a client reads nothing.
+const STALL_MAX: Duration = Duration::from_secs(20);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Notes each write.
+struct Watched<W> {
+    archive: W,
+    has_advanced: Arc<AtomicBool>,
+}
+
+pub(super) async fn export<W: Write + Send + 'static>(
+    export: Export,
+    parts: &ContainerParts,
+    archive: W,
+) -> Result<(), Error> {
+    let export = Arc::new(export);
+    let own = Arc::clone(&export);
+    let Some(mut shadow) = on_thread(move || caught_up(&own)).await else {
+        return without_copy(export, parts, archive).await;
+    };
+    let last_pass = on_thread(move || shadow.finish().map(|()| shadow));
+    let shadow = paused(&export, parts, PASS_MAX, || false, last_pass).await?;
+    let shadow = shadow.ok_or_else(|| {
+        failure(&format!(
+            "the files that changed could not be copied within a pause of {} s",
+            PASS_MAX.as_secs()
+        ))
+    })?;
+    let write = move || {
+        let written = export.write(Some(&shadow), archive);
+        // Its directory belongs to the reservation of the export.
+        drop(shadow);
+        written
+    };
+    Ok(on_thread(write).await?)
+}
+
+/// A copy that only lacks the latest changes. `None` if the volume is not in use, or cannot be copied. Blocks.
+fn caught_up(export: &Export) -> Option<Shadow> {
+    let copy = || -> Result<_, volume::Error> {
+        let mut shadow = if export.is_in_use() {
+            export.shadow()?
+        } else {
+            None
+        };
+        shadow.iter_mut().try_for_each(Shadow::catch_up)?;
+        Ok(shadow)
+    };
+    let warn = |error: &volume::Error| tracing::warn!(%error, "failed to copy a volume, exporting it directly");
+    copy().inspect_err(warn).ok()?
+}
+
+async fn without_copy<W: Write + Send + 'static>(
+    export: Arc<Export>,
+    parts: &ContainerParts,
+    archive: W,
+) -> Result<(), Error> {
+    let has_advanced = Arc::new(AtomicBool::new(false));
+    let archive = Watched {
+        archive,
+        has_advanced: Arc::clone(&has_advanced),
+    };
+    let own = Arc::clone(&export);
+    let write = on_thread(move || own.write(None, archive));
+    let written = paused(
+        &export,
+        parts,
+        STALL_MAX,
+        || has_advanced.swap(false, Relaxed),
+        write,
+    )
+    .await?;
+    written.ok_or_else(|| {
+        failure(&format!(
+            "the client read nothing for {} s, and there was no copy of the volume",
+            STALL_MAX.as_secs()
+        ))
+    })
+}
+
+fn failure(reason: &str) -> Error {
+    ErrorKind::Conflict.error(format!(
+        "the archive is not consistent, because its containers had to continue: {reason}; try again, stop them, or add --pause=false"
+    ))
+}
+
+/// Does the work while the containers are paused. They continue earlier if `has_advanced` stays false for `limit`. The
+/// result is `None` if one of them can have written to the volume before the work has ended.
+async fn paused<T>(
+    export: &Export,
+    parts: &ContainerParts,
+    limit: Duration,
+    has_advanced: impl Fn() -> bool,
+    work: impl Future<Output = Result<T, volume::Error>>,
+) -> Result<Option<T>, Error> {
+    let mut held = vec![];
+    if let Err(error) = hold(parts, export, &mut held).await {
+        return release(export, &held).await.and(Err(error));
+    }
+    let is_held = || held.iter().all(Container::extend_hold);
+    let expiry = async {
+        let mut since = Instant::now();
+        while since.elapsed() < limit && is_held() {
+            sleep(EXTEND_INTERVAL).await;
+            if has_advanced() {
+                since = Instant::now();
+            }
+        }
+    };
+    tokio::pin!(work);
+    let in_time = tokio::select! {
+        result = &mut work => Some(result),
+        () = expiry => None,
+    };
+    let has_stayed_paused = is_held();
+    let released = release(export, &held).await;
+    let result = match in_time {
+        Some(result) => has_stayed_paused.then_some(result?),
+        None => Some(work.await?).filter(|_| held.is_empty() && !export.has_new_users()),
+    };
+    released.map(|()| result)
+}
+
+/// Pauses the containers of a volume, and adds each one to `held`.
+async fn hold(
+    parts: &ContainerParts,
+    export: &Export,
+    held: &mut Vec<Container>,
+) -> Result<(), Error> {
+    for task in export.begin_pause() {
+        // A container that a user has paused stays paused.
+        let found = parts.local.get(task.as_str());
+        if !found.is_ok_and(|found| found.state() == State::Paused) {
+            held.extend(parts.executor.hold(task).await.map_err(conflict)?);
+        }
+    }
+    Ok(())
+}
+
+async fn release(export: &Export, held: &[Container]) -> Result<(), Error> {
+    let mut released = Ok(());
+    for container in held {
+        released = released.and(container.release().await.map_err(Error::from));
+    }
+    export.end_pause();
+    released
+}
+
+impl<W: Write> Write for Watched<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.archive.write(bytes)?;
+        self.has_advanced.store(true, Relaxed);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.archive.flush()
+    }
+}

@@ -1,0 +1,113 @@
+//! Finds the plugins of the machine, and the volumes that plugins have from Docker or from other nodes.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::join_all;
+use types::Labels;
+use types::volume::is_valid_volume_name;
+
+use super::{PluginOptions, Plugins, lenient};
+use crate::Error;
+
+/// Time in which a plugin must say which volumes it has. Each new local volume waits for that.
+const SEARCH_MAX: Duration = Duration::from_secs(3);
+
+impl Plugins {
+    /// The plugins that can take requests.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let mut drivers = self.managed.enabled();
+        drivers.extend(names(&self.options));
+        drivers
+    }
+
+    /// The first plugin that has a volume with this name.
+    pub(crate) async fn owner_of(&self, name: &str) -> Option<String> {
+        let answers = self.request_all(|driver| async move {
+            let plugin = self.plugin(&driver, "find a volume").await?;
+            plugin.has_volume(name, SEARCH_MAX).await
+        });
+        let mut answers = answers.await.into_iter();
+        answers.find_map(|(driver, has_volume)| has_volume.then_some(driver))
+    }
+
+    /// The names of the volumes of each plugin.
+    pub(crate) async fn volumes(&self) -> Vec<(String, Vec<String>)> {
+        let doing = "list its volumes";
+        self.request_all(|driver| async move {
+            let plugin = self.plugin(&driver, doing).await?;
+            let nothing = Labels::new();
+            let response = plugin
+                .call("VolumeDriver.List", &nothing, doing, SEARCH_MAX)
+                .await?;
+            let names = response.volumes.into_iter().map(|volume| volume.name);
+            Ok(names.filter(|name| is_valid_volume_name(name)).collect())
+        })
+        .await
+    }
+
+    /// As in Docker, a plugin that fails is left out: its socket can remain after its removal.
+    async fn request_all<T, F>(&self, request: impl Fn(String) -> F) -> Vec<(String, T)>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let drivers = self.names();
+        let answers = join_all(drivers.clone().into_iter().map(request)).await;
+        let answers = drivers
+            .into_iter()
+            .zip(answers)
+            .filter_map(|(driver, answer)| {
+                let answer = answer.inspect_err(
+                    |error| tracing::debug!(%error, "skipped the volumes of a plugin"),
+                );
+                Some((driver, answer.ok()?))
+            });
+        answers.collect()
+    }
+}
+
+/// The names of all plugins of the machine, including those of other kinds.
+fn names(options: &PluginOptions) -> BTreeSet<String> {
+    let dirs = options.spec_dirs.iter().chain([&options.dir]);
+    let entries = dirs.flat_map(std::fs::read_dir).flatten().flatten();
+    let names = entries.filter_map(|entry| {
+        let file = entry.file_name().into_string().ok()?;
+        let name = [".sock", ".spec", ".json"]
+            .iter()
+            .find_map(|end| file.strip_suffix(end));
+        Some(name.unwrap_or(&file).to_owned())
+    });
+    names
+        .filter(|name| is_valid_volume_name(name) && socket(options, name).is_ok())
+        .collect()
+}
+
+/// The socket of a plugin of the machine. The error says why there is none.
+pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, String> {
+    let places = |dir: &Path, extension| {
+        let file = format!("{name}.{extension}");
+        [dir.join(&file), dir.join(name).join(file)]
+    };
+    let [usual, nested] = places(&options.dir, "sock");
+    if let Some(found) = [&usual, &nested].into_iter().find(|path| path.exists()) {
+        return Ok(found.clone());
+    }
+    let specs = options.spec_dirs.iter();
+    let mut specs = specs
+        .flat_map(|dir| [places(dir, "spec"), places(dir, "json")])
+        .flatten();
+    let spec = specs.find(|path| path.is_file());
+    let spec = spec.ok_or_else(|| format!("it is not installed: no {}", usual.display()))?;
+    let bytes = std::fs::read(&spec).map_err(|error| error.to_string());
+    let socket = bytes.and_then(|bytes| socket_in(&types::text_file::decode(&bytes)?));
+    socket.map_err(|problem| format!("{}: {problem}", spec.display()))
+}
+
+/// Reads a URL, or a JSON object that has it as `Addr`.
+fn socket_in(spec: &str) -> Result<PathBuf, String> {
+    let json = serde_json::from_str(spec).map(lenient).unwrap_or_default();
+    let url = json["addr"].as_str().unwrap_or(spec).trim();
+    let path = url.strip_prefix("unix://").map(PathBuf::from);
+    path.ok_or_else(|| format!("{url:?} is not supported: use unix://PATH"))
+}

@@ -1,0 +1,114 @@
+//! A copy of a volume on the same disk, from which an archive is written while the containers run.
+//!
+//! The sender and the receiver of a move maintain it. Some passes run beside the containers, so that the last one, for
+//! which they are paused, only has to read the files that have changed since.
+
+use std::io::{self, BufReader, BufWriter, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use archive::mirror::{Receiver, Sender};
+use files::failed_to;
+use types::Timestamp;
+use types::id::{OsRandom, RandomSource as _};
+
+use crate::{Error, Volume, VolumeStore, directory};
+
+/// The copy has caught up after a pass that is shorter than this, or after this number of passes.
+const QUICK_PASS: Duration = Duration::from_secs(1);
+const PASSES_MAX: u32 = 3;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Dropping it removes the copy.
+pub struct Shadow {
+    store: VolumeStore,
+    name: String,
+    source: PathBuf,
+    path: PathBuf,
+    /// `None` when the copy is finished.
+    mirror: Option<(Sender, Receiver)>,
+}
+
+impl Shadow {
+    /// `None` if less than a tenth of the disk would remain free. The caller must have reserved the volume.
+    pub(crate) fn create(store: &VolumeStore, volume: &Volume) -> Result<Option<Self>, Error> {
+        let directory = &store.shared.directory;
+        let source = directory.data(volume);
+        let (free, total) = directory.space()?;
+        if free.saturating_sub(directory::size(&source)) < total / 10 {
+            return Ok(None);
+        }
+        let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
+        let (path, replaced) = directory.begin_import(&volume.name)?;
+        let receiver = Receiver::new(
+            &path,
+            &replaced,
+            &format!("the copy of volume {}", volume.name),
+        )?;
+        Ok(Some(Self {
+            store: store.clone(),
+            name: volume.name.clone(),
+            source,
+            path,
+            mirror: Some((sender, receiver)),
+        }))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Copies the volume while its containers run. Blocks.
+    pub fn catch_up(&mut self) -> Result<(), Error> {
+        for _ in 0..PASSES_MAX {
+            let start = Instant::now();
+            self.pass(Some((Timestamp::now().0 / 1_000_000_000).cast_signed()))?;
+            if start.elapsed() < QUICK_PASS {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the rest, while nothing writes to the volume. Blocks.
+    pub fn finish(&mut self) -> Result<(), Error> {
+        self.pass(None)?;
+        let mirror = self.mirror.take();
+        Ok(mirror.map_or(Ok(()), |(_, receiver)| receiver.finish())?)
+    }
+
+    fn pass(&mut self, now_secs: Option<i64>) -> Result<(), Error> {
+        let Some((sender, receiver)) = &mut self.mirror else {
+            return Ok(());
+        };
+        let source = &self.source;
+        let (reader, writer) = io::pipe().map_err(failed_to("copy", source))?;
+        std::thread::scope(|scope| {
+            let sending = std::thread::Builder::new().spawn_scoped(scope, || {
+                let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+                sender.pass(source, now_secs, &mut writer)?;
+                writer.flush()
+            });
+            let sending = sending.map_err(failed_to("copy", source))?;
+            let received = receiver.pass(&mut BufReader::with_capacity(BUFFER_BYTES, reader));
+            match sending
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            {
+                // The other side only notices the end of the pipe.
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                    Err(failed_to("copy", source)(error).into())
+                }
+                Ok(()) | Err(_) => Ok(received?),
+            }
+        })
+    }
+}
+
+impl Drop for Shadow {
+    fn drop(&mut self) {
+        if let Err(error) = self.store.shared.directory.end_import(&self.name) {
+            tracing::warn!(%error, "failed to remove the copy of a volume");
+        }
+    }
+}

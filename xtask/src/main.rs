@@ -73,6 +73,7 @@ Usage: cargo xtask COMMAND
                     --rounds=N     Repeat each measurement, alternating with Docker's
   record          Run the scenarios of tests/conformance on Docker's engine and keep its answers
                     FILE...        Only record these files of scenarios
+                    --proxies      Ask nginx and Traefik instead; also before --explore
                     --compare [S]  Compare swarmd with the recordings, or those whose FILE/NAME
                                    starts with S
                     --explore      Compare both engines with random options and calls

@@ -11,6 +11,7 @@ mod facts;
 mod files;
 mod known;
 mod normalize;
+pub mod proxies;
 mod record;
 mod recording;
 mod replay;

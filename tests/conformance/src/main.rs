@@ -3,17 +3,21 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_conformance::{explore, record, replay};
+use swarm_conformance::{explore, proxies, record, replay};
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
-        ["--explore", ref options @ ..] => run_explorer(options),
+        ["--proxies"] => proxies::record(),
+        ["--proxies", "--explore", ref options @ ..] => run_explorer(options, proxies::explore),
+        ["--explore", ref options @ ..] => run_explorer(options, explore),
         ["--compare"] => compare(""),
         ["--compare", pattern] => compare(pattern),
         ref names if !names.iter().any(|name| name.starts_with('-')) => record(names),
-        _ => bail!("usage: record [FILE...] | --compare [FILE/SCENARIO] | --explore [OPTION...]"),
+        _ => bail!(
+            "usage: record [FILE...] | --compare [FILE/SCENARIO] | --proxies | [--proxies] --explore [OPTION...]"
+        ),
     }
 }
 
@@ -32,7 +36,7 @@ fn compare(pattern: &str) -> Result<()> {
     Ok(())
 }
 
-fn run_explorer(options: &[&str]) -> Result<()> {
+fn run_explorer(options: &[&str], explore: fn(u64, Duration) -> Result<()>) -> Result<()> {
     let (mut seed, mut seconds) = (1, 60);
     for option in options {
         let (number, text) = match option.split_once('=') {

@@ -1,0 +1,169 @@
+//! Compares the proxy of routes with nginx and Traefik.
+//!
+//! `proxies/shapes.txt` has the shapes of requests and responses. A case combines some of them, and passes each proxy.
+//! Its facts are what the server behind the proxy and the client have seen. Those on which both peers agree are
+//! expected of our proxy, unless a shape of the case has a reason to differ.
+
+mod client;
+mod lab;
+mod message;
+mod shape;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use swarm_e2e::Random;
+
+use self::lab::{Lab, Proxy};
+use self::shape::{Case, Shape};
+use crate::files;
+
+const RECORDING: &str = "proxies/exchanges.recorded";
+/// Number of recorded combinations, beside each shape alone.
+const COMBINATIONS: usize = 150;
+
+type Facts = BTreeMap<String, String>;
+
+/// The facts on which nginx and Traefik agree. Without the same status, others mean little.
+fn agreed(lab: &Lab, case: &Case<'_>) -> Result<Facts> {
+    let mut facts = lab.exchange(Proxy::Nginx, case)?;
+    let others = lab.exchange(Proxy::Traefik, case)?;
+    facts.retain(|name, value| others.get(name) == Some(value));
+    Ok(if facts.contains_key("status") {
+        facts
+    } else {
+        Facts::new()
+    })
+}
+
+fn differences(lab: &Lab, case: &Case<'_>, expected: &Facts) -> Result<Vec<String>> {
+    let ours = lab.exchange(Proxy::Ours, case)?;
+    let different = expected
+        .iter()
+        .filter(|(name, value)| ours.get(*name) != Some(value));
+    let describe = |(name, value)| {
+        format!(
+            "{name}: {value:?} with the peers, {:?} here",
+            ours.get(name)
+        )
+    };
+    Ok(different.map(describe).collect())
+}
+
+/// Writes the recording.
+pub fn record() -> Result<()> {
+    let shapes = shape::read()?;
+    let mut cases = shape::each_alone(&shapes);
+    let mut random = Random::new(1);
+    cases.extend((0..COMBINATIONS).map(|_| Case::random(&shapes, &mut random)));
+    lab::with_peers(|lab| {
+        let mut text = format!(
+            "# Written by `cargo xtask record --proxies` with {}\n",
+            lab.versions
+        );
+        for case in &cases {
+            let facts = agreed(lab, case)?;
+            if !facts.is_empty() {
+                writeln!(text, "{case}\t{}", serde_json::to_string(&facts)?)?;
+            }
+        }
+        Ok(std::fs::write(files::path(RECORDING), text)?)
+    })
+}
+
+/// Returns the number of recorded exchanges that agree.
+pub fn replay() -> Result<usize> {
+    let shapes = shape::read()?;
+    let recording = files::read(RECORDING)?;
+    let mut unused: BTreeSet<&Shape> = shapes
+        .iter()
+        .filter(|shape| shape.reason.is_some())
+        .collect();
+    let mut failures = String::new();
+    let mut agreeing = 0;
+    lab::without_peers(|lab| {
+        for line in recording.lines().filter(|line| !line.starts_with('#')) {
+            let (name, facts) = line.rsplit_once('\t').context("a line has no facts")?;
+            let case = Case::named(&shapes, name)?;
+            let found = differences(lab, &case, &serde_json::from_str(facts)?)?;
+            if found.is_empty() {
+                agreeing += 1;
+            } else if case.may_differ() {
+                unused.retain(|shape| !case.shapes.contains(shape));
+            } else {
+                writeln!(failures, "{case}\n  {}", found.join("\n  "))?;
+            }
+        }
+        Ok(())
+    })?;
+    ensure!(failures.is_empty(), "{failures}");
+    ensure!(
+        unused.is_empty(),
+        "these differences no longer exist: {unused:?}"
+    );
+    Ok(agreeing)
+}
+
+/// Compares random cases, and prints the smallest form of each kind of difference.
+pub fn explore(seed: u64, duration: Duration) -> Result<()> {
+    let mut shapes = shape::read()?;
+    shapes.retain(|shape| shape.reason.is_none());
+    let mut random = Random::new(seed);
+    let mut kinds = BTreeSet::new();
+    let mut count = 0;
+    lab::with_peers(|lab| {
+        let compare = |case: &Case<'_>| differences(lab, case, &agreed(lab, case)?);
+        let start = Instant::now();
+        while start.elapsed() < duration {
+            let mut case = Case::random(&shapes, &mut random);
+            count += 1;
+            let mut found = compare(&case)?;
+            if found.is_empty() {
+                continue;
+            }
+            for index in (0..case.shapes.len()).rev() {
+                let mut smaller = case.clone();
+                smaller.shapes.remove(index);
+                let remaining = compare(&smaller)?;
+                if !remaining.is_empty() {
+                    (case, found) = (smaller, remaining);
+                }
+            }
+            if kinds.insert(case.to_string()) {
+                println!("{case}\n  {}", found.join("\n  "));
+            }
+        }
+        Ok(())
+    })?;
+    println!("{count} cases");
+    ensure!(kinds.is_empty(), "{} kinds of differences", kinds.len());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn proxy_answers_as_nginx_and_traefik_did() {
+        if !harness::has_namespaces() {
+            return;
+        }
+        if let Err(error) = harness::Programs::find() {
+            return harness::missing(&format!("{error:#}; run `cargo xtask test`"));
+        }
+        assert!(super::replay().unwrap() >= 200);
+    }
+
+    #[test]
+    fn manual_has_the_reason_of_each_difference() {
+        let page = crate::files::read("../../docs/design/routes.md").unwrap();
+        for reason in super::shape::read()
+            .unwrap()
+            .into_iter()
+            .filter_map(|shape| shape.reason)
+        {
+            assert!(page.contains(&reason), "{reason}");
+        }
+    }
+}

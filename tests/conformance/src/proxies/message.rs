@@ -1,0 +1,149 @@
+//! Writes and reads HTTP/1 by hand, because libraries would correct or refuse the shapes that matter.
+
+use std::io::{self, BufRead, Read as _};
+
+use super::Facts;
+
+/// A request or a response as it has arrived.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Message {
+    pub(super) first_line: String,
+    /// With names in lower case.
+    pub(super) headers: Vec<(String, String)>,
+    /// `None` if it has ended early.
+    pub(super) body: Option<Vec<u8>>,
+}
+
+/// The bytes of a body with this length.
+pub(super) fn content(length: usize) -> Vec<u8> {
+    (b' '..=b'~').cycle().take(length).collect()
+}
+
+/// The header that announces a body such as `chunked 100`, and its bytes on the wire.
+pub(super) fn framed(shape: &str) -> (String, Vec<u8>) {
+    let (framing, length) = shape.split_once(' ').unwrap_or((shape, ""));
+    let length = length.parse().unwrap_or(0);
+    let bytes = content(length);
+    let chunked = |extension: &str, end: &str| {
+        let chunk = |part: &[u8]| {
+            [
+                format!("{:x}{extension}\r\n", part.len()).as_bytes(),
+                part,
+                b"\r\n",
+            ]
+            .concat()
+        };
+        let chunks = bytes.chunks(5000).flat_map(chunk).chain(end.bytes());
+        (
+            "Transfer-Encoding: chunked\r\n".to_owned(),
+            chunks.collect(),
+        )
+    };
+    match framing {
+        "length" => (format!("Content-Length: {length}\r\n"), bytes),
+        "short" => (format!("Content-Length: {}\r\n", length + 1), bytes),
+        "chunked" => chunked("", "0\r\n\r\n"),
+        "extensions" => chunked(";a=b", "0\r\n\r\n"),
+        "trailers" => chunked("", "0\r\nX-Sum: 1\r\n\r\n"),
+        "cut" => chunked("", ""),
+        _ => (String::new(), bytes),
+    }
+}
+
+fn line(input: &mut impl BufRead) -> io::Result<String> {
+    let mut bytes = vec![];
+    input.read_until(b'\n', &mut bytes)?;
+    let text = bytes
+        .strip_suffix(b"\r\n")
+        .ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(String::from_utf8_lossy(text).into_owned())
+}
+
+pub(super) fn split_header(line: &str) -> (String, String) {
+    let (name, value) = line.split_once(':').unwrap_or((line, ""));
+    (
+        name.to_lowercase(),
+        value.trim_matches([' ', '\t']).to_owned(),
+    )
+}
+
+impl Message {
+    pub(super) fn read_head(input: &mut impl BufRead) -> io::Result<Self> {
+        let mut message = Self {
+            first_line: line(input)?,
+            ..Self::default()
+        };
+        loop {
+            match line(input)?.as_str() {
+                "" => return Ok(message),
+                header => message.headers.push(split_header(header)),
+            }
+        }
+    }
+
+    /// `unannounced` limits a body that neither has a length nor is chunked.
+    pub(super) fn read_body(
+        &mut self,
+        input: &mut impl BufRead,
+        unannounced: u64,
+    ) -> io::Result<()> {
+        let mut body = vec![];
+        if self.header("transfer-encoding").is_some() {
+            loop {
+                let length = usize::from_str_radix(&line(input)?, 16).map_err(io::Error::other)?;
+                if length == 0 {
+                    break;
+                }
+                let start = body.len();
+                body.resize(start + length, 0);
+                input.read_exact(&mut body[start..])?;
+                line(input)?;
+            }
+            while !line(input)?.is_empty() {}
+        } else if let Some(length) = self.header("content-length") {
+            body.resize(length.parse().map_err(io::Error::other)?, 0);
+            input.read_exact(&mut body)?;
+        } else {
+            input.take(unannounced).read_to_end(&mut body)?;
+        }
+        self.body = Some(body);
+        Ok(())
+    }
+
+    pub(super) fn word(&self, index: usize) -> &str {
+        self.first_line.split(' ').nth(index).unwrap_or_default()
+    }
+
+    /// All values of a header. Only those of `Set-Cookie` mean something else when they are joined.
+    pub(super) fn header(&self, name: &str) -> Option<String> {
+        let all = self.headers.iter().filter(|(own, _)| own == name);
+        let values: Vec<&str> = all.map(|(_, value)| value.as_str()).collect();
+        let separator = match name {
+            "cookie" => "; ",
+            "set-cookie" => "\n",
+            _ => ", ",
+        };
+        (!values.is_empty()).then(|| values.join(separator))
+    }
+
+    /// Adds its body, and the headers that were sent as these lines.
+    pub(super) fn describe(&self, side: &str, sent: &[String], facts: &mut Facts) {
+        for (name, _) in sent.iter().map(|line| split_header(line)) {
+            let value = self.header(&name).unwrap_or_else(|| "(none)".to_owned());
+            facts.insert(format!("{side}.{name}"), short(&value));
+        }
+        let body = match &self.body {
+            Some(body) if *body == content(body.len()) => format!("{} bytes", body.len()),
+            Some(_) => "other bytes".to_owned(),
+            None => "incomplete".to_owned(),
+        };
+        facts.insert(format!("{side}.body"), body);
+    }
+}
+
+pub(super) fn short(text: &str) -> String {
+    match text.len() {
+        ..200 => text.to_owned(),
+        length => format!("{length} bytes"),
+    }
+}

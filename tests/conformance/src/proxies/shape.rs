@@ -1,0 +1,139 @@
+//! The shapes of requests and responses, and the cases that combine them.
+
+use std::fmt;
+
+use anyhow::{Context, Result};
+use swarm_e2e::Random;
+
+use crate::files;
+
+/// The parts of which a case can have several.
+const REPEATABLE: [&str; 2] = ["header", "response"];
+const SEPARATOR: &str = " && ";
+
+/// A line such as `method PUT`.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shape {
+    part: String,
+    value: String,
+    /// Why our proxy differs from the peers.
+    pub(super) reason: Option<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct Case<'a> {
+    pub(super) shapes: Vec<&'a Shape>,
+}
+
+pub(super) fn read() -> Result<Vec<Shape>> {
+    let mut shapes: Vec<Shape> = vec![];
+    let text = files::read("proxies/shapes.txt")?;
+    for line in text
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+    {
+        if let Some(reason) = line.strip_prefix("  why ") {
+            shapes.last_mut().context("a reason has no shape")?.reason = Some(reason.to_owned());
+        } else {
+            let (part, value) = line
+                .split_once(' ')
+                .with_context(|| format!("{line:?} has no value"))?;
+            shapes.push(Shape {
+                part: part.to_owned(),
+                value: value.to_owned(),
+                reason: None,
+            });
+        }
+    }
+    Ok(shapes)
+}
+
+/// Each shape, in HTTP/1.1 and in HTTP/2.
+pub(super) fn each_alone(shapes: &[Shape]) -> Vec<Case<'_>> {
+    let http2 = shapes
+        .iter()
+        .find(|shape| shape.part == "version" && shape.value == "2");
+    let mut cases: Vec<Case<'_>> = shapes
+        .iter()
+        .map(|shape| Case {
+            shapes: vec![shape],
+        })
+        .collect();
+    for shape in shapes.iter().filter(|shape| shape.part != "version") {
+        cases.push(Case {
+            shapes: http2.into_iter().chain([shape]).collect(),
+        });
+    }
+    cases
+}
+
+impl<'a> Case<'a> {
+    /// Each part has a shape with a probability of one half.
+    pub(super) fn random(all: &'a [Shape], random: &mut Random) -> Self {
+        let mut shapes = vec![];
+        for part in all.chunk_by(|one, next| one.part == next.part) {
+            let is_repeatable = REPEATABLE.contains(&part[0].part.as_str());
+            for _ in 0..if is_repeatable { 3 } else { 1 } {
+                let shape = &part[random.below(part.len())];
+                if random.below(2) == 0 && shape.reason.is_none() && !shapes.contains(&shape) {
+                    shapes.push(shape);
+                }
+            }
+        }
+        Self { shapes }
+    }
+
+    /// The reverse of its text.
+    pub(super) fn named(all: &'a [Shape], name: &str) -> Result<Self> {
+        let find = |line: &str| {
+            let found = all
+                .iter()
+                .find(|shape| line.split_once(' ') == Some((&shape.part, &shape.value)));
+            found.with_context(|| {
+                format!("{line:?} is no shape: run `cargo xtask record --proxies`")
+            })
+        };
+        let shapes = name
+            .split_terminator(SEPARATOR)
+            .map(find)
+            .collect::<Result<_>>()?;
+        Ok(Self { shapes })
+    }
+
+    pub(super) fn may_differ(&self) -> bool {
+        self.shapes.iter().any(|shape| shape.reason.is_some())
+    }
+
+    /// The value of a part, or its default.
+    pub(super) fn get(&self, part: &str, default: &str) -> String {
+        let shape = self.shapes.iter().find(|shape| shape.part == part);
+        shape.map_or_else(|| default.to_owned(), |shape| expanded(&shape.value))
+    }
+
+    /// The lines of all headers of the request, or of the response.
+    pub(super) fn headers(&self, part: &str) -> Vec<String> {
+        let shapes = self.shapes.iter().filter(|shape| shape.part == part);
+        let lines = |shape: &&Shape| match shape.value.as_str() {
+            "${many}" => (0..120).map(|number| format!("X-Many: {number}")).collect(),
+            value => value.split("\\n").map(expanded).collect::<Vec<_>>(),
+        };
+        shapes.flat_map(lines).collect()
+    }
+}
+
+fn expanded(value: &str) -> String {
+    value
+        .replace("${long}", &"x".repeat(3000))
+        .replace("\\t", "\t")
+}
+
+impl fmt::Display for Case<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines: Vec<String> = self
+            .shapes
+            .iter()
+            .map(|shape| format!("{} {}", shape.part, shape.value))
+            .collect();
+        formatter.write_str(&lines.join(SEPARATOR))
+    }
+}

@@ -34,6 +34,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("linearizability", linearizability::check),
     ("changes", durability::changes),
     ("rows", durability::rows),
+    ("never empty", durability::never_empty),
     ("audit", durability::audit),
     ("leader", managers::leader),
     ("schedule", managers::schedule),

@@ -178,6 +178,9 @@ pub struct Container {
     pub end: Option<Time>,
     /// It exited by its own decision: a job or a bad version.
     pub has_exited: bool,
+    /// It is a database, and has found no rows at its start.
+    #[serde(default)]
+    pub is_empty: bool,
 }
 
 /// A run of the scheduled job, as any manager has listed it at any time.

@@ -9,6 +9,7 @@ mod cluster;
 mod convergence;
 mod end;
 mod faults;
+mod lost_disk;
 mod machine;
 mod operator;
 mod resources;

@@ -73,6 +73,10 @@ pub enum FaultKind {
     PauseContainer,
     /// Also drops what was not synchronized to the disk.
     PowerLoss,
+    /// A power loss after which the node lacks the volume of the database, until the last state of that is restored.
+    LostDisk,
+    /// Like [`Self::StopDaemon`], but the next daemon has other programs, which replace the data path and the proxy.
+    Upgrade,
     /// Separates the node from all others. Clients still reach it.
     Partition,
     /// The node receives packets of other nodes, but its own are lost.

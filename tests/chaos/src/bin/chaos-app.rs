@@ -36,7 +36,9 @@ fn main() -> io::Result<()> {
     let mut signals = Signals::new([SIGTERM])?;
     let role = variable("ROLE");
     let mut witness = UnixStream::connect("/witness/socket")?;
-    let greeting = format!("{role} {} {}\n", variable("NODE"), variable("TASK"));
+    let is_empty = role == "Database" && !std::fs::exists(ROWS)?;
+    let data = if is_empty { "empty" } else { "-" };
+    let greeting = format!("{role} {} {} {data}\n", variable("NODE"), variable("TASK"));
     witness.write_all(greeting.as_bytes())?;
     let is_bad = variable("BAD") == "true";
     if role == "Job" || is_bad {

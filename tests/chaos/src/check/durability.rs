@@ -40,6 +40,29 @@ pub(super) fn rows(history: &History) -> Findings {
     compare("the database", &attempts, stored)
 }
 
+/// Once the database has rows, it never starts without them: the operator abandons no volume.
+pub(super) fn never_empty(history: &History) -> Findings {
+    let writes = history.requests.iter().filter(|request| {
+        matches!(request.kind, RequestKind::Write(_)) && request.outcome == Outcome::Done
+    });
+    let first = writes
+        .map(|request| request.span.end)
+        .min()
+        .unwrap_or(Time::MAX);
+    let empty = history
+        .containers
+        .iter()
+        .filter(|container| container.is_empty && container.start > first);
+    empty
+        .map(|container| {
+            (
+                container.start,
+                format!("{container} started on an empty volume"),
+            )
+        })
+        .collect()
+}
+
 /// Each change has its audit entry, or a record of a gap where the entry belongs. A gap elsewhere in the
 /// log excuses nothing.
 pub(super) fn audit(history: &History) -> Findings {
@@ -173,6 +196,18 @@ mod tests {
             assert_eq!(is_accepted, expected, "{outcome} {exists}");
         }
         assert!(!accepts(rows, |history| history.end.rows = None));
+    }
+
+    #[test]
+    fn database_is_only_empty_before_its_first_row() {
+        for (at, expected) in [(0, true), (99, false)] {
+            let is_accepted = accepts(never_empty, |history| {
+                request(history, RequestKind::Write(2), 0, 1, Outcome::Done);
+                crate::check::testing::start(history, crate::history::Role::Database, 0, at);
+                history.containers.last_mut().unwrap().is_empty = true;
+            });
+            assert_eq!(is_accepted, expected, "{at}");
+        }
     }
 
     #[test]

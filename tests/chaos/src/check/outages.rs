@@ -28,13 +28,13 @@ pub(super) fn effect(fault: &Fault) -> Effect {
         Kind::PowerLoss | Kind::Partition | Kind::OneWayPartition | Kind::ChangingPartition => {
             Effect::Unreachable
         }
-        Kind::KillDaemon | Kind::StopDaemon | Kind::PauseDaemon => Effect::NoDaemon,
+        Kind::KillDaemon | Kind::StopDaemon | Kind::PauseDaemon | Kind::Upgrade => Effect::NoDaemon,
         Kind::KillDataPath | Kind::PauseDataPath => Effect::NoDataPath,
         Kind::Loss | Kind::Delay => Effect::Lossy,
         Kind::KillShim | Kind::PauseShim | Kind::KillContainer | Kind::PauseContainer => {
             Effect::Container
         }
-        Kind::FullDisk | Kind::ClockJump => Effect::Impaired,
+        Kind::FullDisk | Kind::ClockJump | Kind::LostDisk => Effect::Impaired,
     }
 }
 

@@ -138,6 +138,7 @@ pub(super) fn start(history: &mut History, role: Role, node: usize, at: u64) {
         terminated: None,
         end: None,
         has_exited: false,
+        is_empty: false,
     });
 }
 

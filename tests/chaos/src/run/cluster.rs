@@ -59,6 +59,8 @@ pub(super) struct Roles {
     /// Nodes that the operator has removed, or has begun to.
     pub(super) absent: BTreeSet<usize>,
     pub(super) full_disks: BTreeSet<usize>,
+    /// Whether the operator moves the volume of the database, or its disk is lost. Neither begins during the other.
+    pub(super) is_volume_busy: bool,
 }
 
 /// A node as a manager lists it.

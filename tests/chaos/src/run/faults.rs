@@ -12,6 +12,7 @@ use e2e::Random;
 use signal_hook::consts::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 
 use super::cluster::Cluster;
+use super::lost_disk::LostDisk;
 use super::machine;
 use crate::history::{Fault, Role, Span, Time};
 use crate::schedule::{Action, FaultKind, Schedule, Target};
@@ -27,6 +28,7 @@ pub(super) struct Injector<'a> {
     daemons: Vec<Daemon>,
     /// The nodes whose daemon has not started yet, with the time of its launch.
     starting: BTreeMap<usize, Time>,
+    lost_disk: Option<LostDisk>,
 }
 
 #[derive(Clone, Copy)]
@@ -59,6 +61,7 @@ impl<'a> Injector<'a> {
             active: Vec::new(),
             daemons,
             starting: BTreeMap::new(),
+            lost_disk: None,
         })
     }
 
@@ -80,7 +83,8 @@ impl<'a> Injector<'a> {
                 }
             }
             self.advance()?;
-            let is_calm = steps.peek().is_none() && self.active.is_empty();
+            let is_calm =
+                steps.peek().is_none() && self.active.is_empty() && self.lost_disk.is_none();
             if is_calm && now >= schedule.length && is_done() {
                 return Ok(());
             }
@@ -91,7 +95,7 @@ impl<'a> Injector<'a> {
     fn start(
         &mut self,
         step: usize,
-        kind: FaultKind,
+        mut kind: FaultKind,
         target: Target,
         lasts: Duration,
         random: Random,
@@ -103,6 +107,13 @@ impl<'a> Injector<'a> {
             Target::Database => cluster.witness.database_node().into_iter().collect(),
             Target::All => cluster.all().collect(),
         };
+        if kind == FaultKind::LostDisk {
+            kind = FaultKind::PowerLoss;
+            let lost = nodes
+                .first()
+                .and_then(|node| LostDisk::begin(cluster, step, *node));
+            self.lost_disk = lost.or(self.lost_disk.take());
+        }
         if kind == FaultKind::FullDisk {
             nodes.retain(|node| cluster.lab().node(*node).is_on());
         }
@@ -144,12 +155,16 @@ impl<'a> Injector<'a> {
         match active.fault.kind {
             Kind::KillDaemon => self.signal_daemons(active, SIGKILL),
             Kind::StopDaemon => self.signal_daemons(active, SIGTERM),
+            Kind::Upgrade => {
+                machine::install_next_release(cluster, &nodes, active.fault.step)?;
+                self.signal_daemons(active, SIGTERM);
+            }
             Kind::PauseDaemon => self.signal_daemons(active, SIGSTOP),
             Kind::KillDataPath => active.signal_data_paths(cluster, SIGKILL),
             Kind::PauseDataPath => active.signal_data_paths(cluster, SIGSTOP),
             Kind::KillShim | Kind::KillContainer => active.signal_one(cluster, target, SIGKILL),
             Kind::PauseShim | Kind::PauseContainer => active.signal_one(cluster, target, SIGSTOP),
-            Kind::PowerLoss => {
+            Kind::PowerLoss | Kind::LostDisk => {
                 for node in each {
                     self.daemons[node] = Daemon::Stopped(Time::ZERO);
                 }
@@ -197,6 +212,7 @@ impl<'a> Injector<'a> {
             }
         }
         self.restore_nodes()?;
+        self.lost_disk.take_if(|lost| lost.advance(cluster));
         for ActiveFault { mut fault, .. } in ended {
             fault.span.end = cluster.clock.now();
             cluster.history().faults.push(fault);
@@ -220,12 +236,22 @@ impl<'a> Injector<'a> {
             let is_on = cluster.lab().node(node).is_on();
             if !is_on {
                 machine::restore_power(cluster, node)?;
+                if let Some(lost) = &mut self.lost_disk {
+                    lost.strike(cluster, node)?;
+                }
             }
             let is_full = cluster.roles().full_disks.contains(&node);
             if is_full && !self.is_active(node, &[FaultKind::FullDisk]) {
                 machine::free_disk(cluster, node)?;
             }
-            if !self.is_active(node, &[FaultKind::KillDaemon, FaultKind::StopDaemon]) {
+            if !self.is_active(
+                node,
+                &[
+                    FaultKind::KillDaemon,
+                    FaultKind::StopDaemon,
+                    FaultKind::Upgrade,
+                ],
+            ) {
                 self.restore_daemon(node)?;
             }
         }

@@ -157,6 +157,27 @@ pub(super) fn restore_power(cluster: &Cluster, node: usize) -> Result<()> {
     cluster.hub.ip(&plug).map(drop)
 }
 
+/// Gives nodes programs that differ from all earlier ones, for the next start of their daemons.
+pub(super) fn install_next_release(cluster: &Cluster, nodes: &[usize], step: usize) -> Result<()> {
+    let mut programs = cluster.lab().programs().clone();
+    let dir = cluster.dir.join(format!("release-{step}"));
+    std::fs::create_dir_all(&dir)?;
+    for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
+        // Another thread could fork while a file is open for writing, which prevents its execution.
+        let mut copy = Command::new("sh");
+        copy.args(["-c", r#"cp "$0" "$1" && echo "$1" >>"$1""#]);
+        harness::run(
+            copy.arg(programs.swarmd.with_file_name(name))
+                .arg(dir.join(name)),
+        )?;
+    }
+    programs.swarmd = dir.join("swarmd");
+    for node in nodes {
+        cluster.lab_mut().node_mut(*node).install(programs.clone());
+    }
+    Ok(())
+}
+
 /// Allocates all free blocks of a node's disk.
 pub(super) fn fill_disk(cluster: &Cluster, node: usize) -> Result<()> {
     let path = own_disk(cluster, cluster.lab().node(node))?.join(FILLER);

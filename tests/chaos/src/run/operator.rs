@@ -82,7 +82,18 @@ impl<'a> Operator<'a> {
             if cluster.clock.now() > schedule.length || cluster.proceed().is_err() {
                 return;
             }
+            let moves_volume = matches!(
+                kind,
+                WorkKind::MoveVolume | WorkKind::Drain | WorkKind::Remove
+            );
+            while moves_volume
+                && std::mem::replace(&mut cluster.roles().is_volume_busy, true)
+                && cluster.proceed().is_ok()
+            {
+                std::thread::sleep(Duration::from_millis(50));
+            }
             self.perform(step.id, kind, choice);
+            cluster.roles().is_volume_busy &= !moves_volume;
         }
     }
 

@@ -118,6 +118,7 @@ fn follow(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) ->
         terminated: None,
         end: None,
         has_exited: false,
+        is_empty: words.next() == Some("empty"),
     };
     let pid = peer.pid.as_raw_nonzero().get();
     let index = {

@@ -8,7 +8,7 @@ use e2e::Random;
 use super::{Action, FaultKind, Schedule, Step, Target, WorkKind};
 
 /// The names of `--faults`.
-const FAULTS: [(&str, FaultKind); 17] = [
+const FAULTS: [(&str, FaultKind); 19] = [
     ("kill-daemon", FaultKind::KillDaemon),
     ("stop-daemon", FaultKind::StopDaemon),
     ("pause-daemon", FaultKind::PauseDaemon),
@@ -19,6 +19,8 @@ const FAULTS: [(&str, FaultKind); 17] = [
     ("kill-container", FaultKind::KillContainer),
     ("pause-container", FaultKind::PauseContainer),
     ("power-loss", FaultKind::PowerLoss),
+    ("lost-disk", FaultKind::LostDisk),
+    ("upgrade", FaultKind::Upgrade),
     ("partition", FaultKind::Partition),
     ("one-way-partition", FaultKind::OneWayPartition),
     ("changing-partition", FaultKind::ChangingPartition),
@@ -157,6 +159,20 @@ impl Generator {
     /// Faults come in groups, so that they overlap. Every third minute only has one, near its end:
     /// most promises about requests and containers can only be checked without other faults.
     fn add_faults(&mut self, minutes: u64, kinds: &[FaultKind]) {
+        if kinds.contains(&FaultKind::LostDisk) {
+            // Between two groups, so that the restore can end before the next one.
+            for minute in (0..minutes).step_by(3) {
+                let at = Duration::from_secs(minute * 60 + 44);
+                self.push_fault(
+                    at,
+                    FaultKind::LostDisk,
+                    Target::Database,
+                    Duration::from_secs(3),
+                );
+            }
+        }
+        let mut kinds = kinds.to_vec();
+        kinds.retain(|kind| *kind != FaultKind::LostDisk);
         let mut deck = Vec::new();
         for minute in (0..minutes).filter(|minute| minute % 3 != 2 && !kinds.is_empty()) {
             for _ in 0..3 + self.random.below(4) {

@@ -1,0 +1,106 @@
+//! A node that returns without the volume of the database, and the restore that follows.
+//!
+//! The backup has the last state of the volume, so that the checkers can still require every acknowledged row.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::application::VOLUME;
+use super::cluster::Cluster;
+use crate::history::{Fault, Span, Time};
+use crate::schedule::FaultKind;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Time after which the swarm is known to have used an empty volume, or to refuse the restore.
+const RESTORE_MAX: Duration = Duration::from_secs(120);
+
+pub(super) struct LostDisk {
+    step: usize,
+    node: usize,
+    /// The time at which the volume was removed, and that of the next attempt to restore it.
+    removed: Option<(Time, Time)>,
+}
+
+impl LostDisk {
+    /// `None` while the operator moves the volume.
+    pub(super) fn begin(cluster: &Cluster, step: usize, node: usize) -> Option<Self> {
+        let is_busy = std::mem::replace(&mut cluster.roles().is_volume_busy, true);
+        (!is_busy).then_some(Self {
+            step,
+            node,
+            removed: None,
+        })
+    }
+
+    /// Removes the volume, if this is its node. That has power again, but no daemon yet.
+    pub(super) fn strike(&mut self, cluster: &Cluster, node: usize) -> Result<()> {
+        if node != self.node || self.removed.is_some() {
+            return Ok(());
+        }
+        let now = cluster.clock.now();
+        self.removed = Some((now, now));
+        let volume = cluster
+            .lab()
+            .node(node)
+            .state_dir()
+            .join("volumes")
+            .join(VOLUME);
+        // A move can outlast the command of the operator.
+        if volume.exists() && !volume.join("moving").exists() {
+            let mut tar = Command::new("tar");
+            harness::run(
+                tar.current_dir(volume.join("data"))
+                    .arg("-cf")
+                    .arg(cluster.dir.join("lost.tar"))
+                    .arg("."),
+            )?;
+            std::fs::remove_dir_all(&volume)?;
+            cluster.print(&format!("n{} has lost {VOLUME}", node + 1));
+        }
+        Ok(())
+    }
+
+    /// Restores the volume as soon as the managers have noticed its loss. Returns whether the fault is over.
+    pub(super) fn advance(&mut self, cluster: &Cluster) -> bool {
+        let now = cluster.clock.now();
+        let Some((since, next)) = self.removed.as_mut().filter(|(_, next)| *next <= now) else {
+            return false;
+        };
+        let archive = cluster.dir.join("lost.tar");
+        let restore = || -> Result<()> {
+            let tasks = cluster.ctl(cluster.manager()?, "service ps --no-trunc shop_db")?;
+            anyhow::ensure!(
+                tasks.contains("no longer has"),
+                "no task waits for the volume"
+            );
+            cluster.ctl(
+                self.node,
+                &format!("volume import --replace {VOLUME} {}", archive.display()),
+            )?;
+            Ok(std::fs::remove_file(&archive)?)
+        };
+        match archive.exists().then(restore) {
+            Some(Err(_)) if now < *since + RESTORE_MAX => {
+                *next = cluster.clock.now() + RETRY_PAUSE;
+                return false;
+            }
+            Some(Err(error)) => {
+                let broken = (now, format!("a lost volume cannot be restored: {error:#}"));
+                cluster.history().broken_promises.push(broken);
+            }
+            Some(Ok(())) => cluster.print(&format!("{VOLUME} is restored")),
+            None => {}
+        }
+        cluster.history().faults.push(Fault {
+            step: self.step,
+            kind: FaultKind::LostDisk,
+            nodes: vec![self.node],
+            span: Span::new(*since, cluster.clock.now()),
+            container: None,
+        });
+        cluster.roles().is_volume_busy = false;
+        true
+    }
+}

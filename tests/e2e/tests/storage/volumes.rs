@@ -114,6 +114,7 @@ fn task_returns_to_its_volume() {
         &writer,
         [
             moves::task_follows_both_of_its_volumes,
+            moves::export_has_the_files_of_one_moment,
             moves::export_pauses_the_task_and_import_restores_its_files,
             moves::drain_moves_volumes,
         ]

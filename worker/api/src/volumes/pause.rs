@@ -39,7 +39,7 @@ pub(super) async fn export<W: Write + Send + 'static>(
     let Some(mut shadow) = on_thread(move || caught_up(&own)).await else {
         return without_copy(export, parts, archive).await;
     };
-    let last_pass = on_thread(move || shadow.finish().map(|()| shadow));
+    let last_pass = move || shadow.finish().map(|()| shadow);
     let shadow = paused(&export, parts, PASS_MAX, || false, last_pass).await?;
     let shadow = shadow.ok_or_else(|| {
         failure(&format!(
@@ -82,7 +82,7 @@ async fn without_copy<W: Write + Send + 'static>(
         has_advanced: Arc::clone(&has_advanced),
     };
     let own = Arc::clone(&export);
-    let write = on_thread(move || own.write(None, archive));
+    let write = move || own.write(None, archive);
     let written = paused(
         &export,
         parts,
@@ -107,12 +107,12 @@ fn failure(reason: &str) -> Error {
 
 /// Does the work while the containers are paused. They continue earlier if `has_advanced` stays false for `limit`. The
 /// result is `None` if one of them can have written to the volume before the work has ended.
-async fn paused<T>(
+async fn paused<T: Send + 'static>(
     export: &Export,
     parts: &ContainerParts,
     limit: Duration,
     has_advanced: impl Fn() -> bool,
-    work: impl Future<Output = Result<T, volume::Error>>,
+    work: impl FnOnce() -> Result<T, volume::Error> + Send + 'static,
 ) -> Result<Option<T>, Error> {
     let mut held = vec![];
     if let Err(error) = hold(parts, export, &mut held).await {
@@ -128,7 +128,7 @@ async fn paused<T>(
             }
         }
     };
-    tokio::pin!(work);
+    let mut work = std::pin::pin!(on_thread(work));
     let in_time = tokio::select! {
         result = &mut work => Some(result),
         () = expiry => None,

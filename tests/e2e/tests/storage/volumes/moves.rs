@@ -162,6 +162,36 @@ pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
     }
 }
 
+pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
+    let (node, _) = writer.nodes();
+    let count = "while :; do i=$((i + 1)); echo $i >>/d/first; echo $i >>/d/last; done";
+    let run = words("run -d --name counter -v counts:/d busybox:1 /bin/busybox sh -c");
+    node.ctl(&[run, vec![count]].concat()).unwrap();
+    std::fs::write(file(node, "counts", "in-between"), vec![1_u8; 1 << 20]).unwrap();
+    eventually("a count", || Ok(file(node, "counts", "last").exists())).unwrap();
+    let archive = writer.lab.dir().join("counts.tar");
+    let lines = |name| {
+        let mut tar = std::process::Command::new("tar");
+        tar.arg("-xOf").arg(&archive).args(["--wildcards", name]);
+        harness::run(&mut tar).unwrap().lines().count()
+    };
+    for has_copy in [true, false].repeat(3) {
+        let obstacle = (!has_copy).then(|| prevent_copies(node));
+        node.run(&format!(
+            "volume export counts --output {}",
+            archive.display()
+        ));
+        let (first, last) = (lines("*first"), lines("*last"));
+        assert!((last..=last + 1).contains(&first), "{first} and {last}");
+        obstacle
+            .into_iter()
+            .try_for_each(std::fs::remove_file)
+            .unwrap();
+    }
+    node.run("rm -f counter");
+    node.run("volume rm counts");
+}
+
 pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
     let ((node, _), manager) = (writer.nodes(), writer.lab.node(0));
     // The export reads this before the log, and waits because it fits into no buffer.

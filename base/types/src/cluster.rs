@@ -78,8 +78,9 @@ pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
 #[must_use]
 pub fn missing_volume_remedy(node: &crate::Node, volume: &str) -> String {
     format!(
-        "mount its disk and restart swarmd, restore a backup with `swarmctl volume import --node NODE {volume} FILE`, \
-         or start without the data after `{}`",
+        "mount its disk and restart swarmd, restore a backup with `swarmctl volume import --node {} --replace {volume} FILE`, \
+         or start with a new volume after `{}`",
+        node.hostname(),
         abandon_command(node.id, &[volume])
     )
 }

@@ -184,7 +184,7 @@ pub struct NodeDescription {
     /// The latest volumes that users have removed. Only the node sets it, and managers do not store it.
     #[serde(skip)]
     pub removed_volumes: Vec<String>,
-    /// Volumes of services that the node had, and has lost. Tasks wait for them. Only managers set it.
+    /// Volumes that the node had, and has lost. Tasks wait for them. Only managers set it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_volumes: Vec<String>,
     /// Progress of the moves in which it takes part.

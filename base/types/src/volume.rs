@@ -102,6 +102,11 @@ impl DriverConfig {
         matches!(self.name.as_str(), "" | LOCAL_DRIVER)
     }
 
+    /// Whether its files are in the directory of the daemon.
+    pub fn is_directory(&self) -> bool {
+        self.is_local() && self.options.is_empty()
+    }
+
     /// Whether a volume of the built-in driver has data that only its node reaches. `None` for
     /// plugins, which report it.
     pub fn binds_to_node(&self) -> Option<bool> {

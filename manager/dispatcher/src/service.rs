@@ -192,7 +192,7 @@ async fn note_ready(
     );
     let mut actions = vec![];
     if !description.missing_volumes.is_empty() {
-        tracing::warn!(%node, volumes = ?description.missing_volumes, "a node has returned without volumes of services");
+        tracing::warn!(%node, volumes = ?description.missing_volumes, "a node has returned without volumes");
         let returned = Node {
             description: Some(description.clone()),
             ..Node::clone(stored)

@@ -1,17 +1,19 @@
 //! Volumes that a node had, and lacks when it returns: its disk was replaced, or is not mounted.
 //!
 //! The leader compares each description with the stored one, and keeps the names of such volumes in it. No task that
-//! mounts one starts there, because it would create an empty one. A name goes when the node reports the volume again,
-//! when its tasks continue with an import on another node, or when a user abandons it.
+//! mounts one starts there, because it would create an empty one. A name goes when the node returns with the volume,
+//! when a user imports or abandons it, or when its tasks continue with an import on another node. A new volume of that
+//! name does not count: a local container creates one just by mounting it.
 
 use std::collections::BTreeSet;
 
 use store::{Action, State};
 use types::cluster::missing_volume_remedy;
-use types::node::{NODE_VOLUMES_MAX, NodeDescription};
+use types::container_spec::Mount;
+use types::node::{NODE_VOLUMES_MAX, NodeDescription, NodeVolume};
 use types::volume::can_name;
 use types::volume_move::MovePhase;
-use types::{Node, Task, TaskState, TaskStatus, Timestamp};
+use types::{Node, Task, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use crate::holders::volumes_of;
 use crate::volumes::{is_of_one_task, name_on, named_volumes};
@@ -40,7 +42,7 @@ pub fn note_missing_volumes(
         for volume in &new.volumes {
             had.remove(&volume.name);
         }
-        had.retain(|name| !removed.contains(name) && is_mounted(state, name));
+        had.retain(|name| !removed.contains(name));
         missing.extend(had);
     }
     let has_moved = |name: &String| {
@@ -51,15 +53,38 @@ pub fn note_missing_volumes(
                 && moving.volumes.contains(name)
         })
     };
-    missing
-        .retain(|name| new.volumes.iter().all(|volume| volume.name != *name) && !has_moved(name));
-    new.missing_volumes = missing.into_iter().take(NODE_VOLUMES_MAX).collect();
+    let old = stored.description.iter().flat_map(|old| &old.volumes);
+    let old: BTreeSet<_> = old.map(|volume| &volume.name).collect();
+    let is_back = |volume: &NodeVolume| {
+        volume.imported_at.is_set()
+            || occasion == Occasion::Registration && !old.contains(&volume.name)
+            || !is_needed(state, &volume.name)
+    };
+    for volume in &new.volumes {
+        if missing.contains(&volume.name) && is_back(volume) {
+            missing.remove(&volume.name);
+        }
+    }
+    new.missing_volumes = missing
+        .into_iter()
+        .filter(|name| !has_moved(name))
+        .collect();
+    if new.missing_volumes.len() > NODE_VOLUMES_MAX {
+        new.missing_volumes
+            .sort_by_cached_key(|name| !is_needed(state, name));
+        new.missing_volumes.truncate(NODE_VOLUMES_MAX);
+    }
 }
 
-fn is_mounted(state: &State, name: &str) -> bool {
+/// The volumes that keep their files in the directory of the daemon. Plugins and devices still have the data.
+fn directories(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
+    named_volumes(spec).filter(|mount| mount.volume.driver_config.is_directory())
+}
+
+fn is_needed(state: &State, name: &str) -> bool {
     let mut mounts = state
         .services()
-        .flat_map(|service| named_volumes(&service.spec.task));
+        .flat_map(|service| directories(&service.spec.task));
     mounts.any(|mount| !is_of_one_task(mount) && can_name(&mount.source, name))
 }
 
@@ -84,11 +109,10 @@ pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec
     starting.filter_map(reject).collect()
 }
 
-/// The reason why a task must not start on this node. A plugin finds its volumes again by their names.
+/// The reason why a task must not start on this node.
 pub(crate) fn obstacle(node: &Node, task: &Task) -> Option<String> {
     let missing = Some(node.missing_volumes()).filter(|names| !names.is_empty())?;
-    let local = named_volumes(&task.spec).filter(|mount| mount.volume.driver_config.is_local());
-    let mut names = local.filter_map(|mount| name_on(node, mount, task));
+    let mut names = directories(&task.spec).filter_map(|mount| name_on(node, mount, task));
     let name = names.find(|name| missing.contains(name))?;
     Some(format!(
         "waiting for volume {name}, which node {} no longer has: {}",

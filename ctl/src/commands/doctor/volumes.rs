@@ -15,7 +15,16 @@ pub(super) struct User {
 
 /// Whether the tasks of a service depend on the volumes of nodes.
 pub(super) fn has_volumes(service: &Service) -> bool {
-    mounts(service).next().is_some()
+    mounts(service).chain(directories(service)).next().is_some()
+}
+
+/// The mounts of volumes that are lost with the directory of the daemon.
+fn directories(service: &Service) -> impl Iterator<Item = &Mount> {
+    service.spec.task.container.mounts.iter().filter(|mount| {
+        mount.kind == MountKind::Volume
+            && !mount.source.is_empty()
+            && mount.volume.driver_config.is_directory()
+    })
 }
 
 /// The problems of the volumes whose data only this node has.
@@ -27,7 +36,11 @@ pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding>
             unreachable(node, volume, nodes, users)
         }
     });
-    let missing = node.missing_volumes().iter().map(|name| {
+    let is_needed = |name: &&String| {
+        let mut mounts = users.iter().flat_map(|user| directories(&user.service));
+        mounts.any(|mount| can_name(&mount.source, name))
+    };
+    let missing = node.missing_volumes().iter().filter(is_needed).map(|name| {
         let problem = format!(
             "this node has returned without volume {name}, so no task that mounts it starts here"
         );

@@ -75,7 +75,7 @@ impl ControlApi {
     fn has_no_lost_volumes(&self, key: &str) -> Error {
         Error::Precondition(if self.get_node(key).is_ok() {
             format!(
-                "node {key} is part of the swarm: remove it first with `swarmctl node rm {key}`"
+                "node {key} is part of the swarm and has lost no volume: if the machine is gone for good, remove it first with `swarmctl node rm {key}`"
             )
         } else {
             format!(

@@ -345,3 +345,36 @@ fn lost_volume_is_replaced_by_an_import_or_given_up_by_its_removal() {
     bench.create(vec![task(1, 1, &with_volume("db", ""))]);
     assert_eq!(bench.node_of(1), Some(2));
 }
+
+#[test]
+fn only_the_old_volume_or_an_import_ends_the_wait() {
+    use crate::Occasion::{Change, Registration};
+
+    // The occasions on which the node describes `db`, and the time of its import.
+    for (occasions, imported_at, is_missing) in [
+        (&[Registration][..], 0, false),
+        (&[Change], 5000, false),
+        (&[Change], 0, true),
+        (&[Change, Registration], 0, true),
+    ] {
+        let bench = Bench::without_disk(&[]);
+        let mut node = types::Node::clone(bench.state.node(NodeId::from_number(2)).unwrap());
+        for occasion in occasions {
+            let mut new = node.description.clone().unwrap();
+            new.volumes = vec![types::node::NodeVolume {
+                name: "db".into(),
+                is_shared: false,
+                imported_at: types::Timestamp(imported_at),
+            }];
+            crate::note_missing_volumes(&bench.state, &node, &mut new, *occasion);
+            node.description = Some(new);
+        }
+        // A service that is deployed later must not start empty either.
+        let expected = if is_missing {
+            &["db", "unused"][..]
+        } else {
+            &["unused"]
+        };
+        assert_eq!(node.missing_volumes(), expected, "{occasions:?}");
+    }
+}

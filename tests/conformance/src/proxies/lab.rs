@@ -220,7 +220,8 @@ impl Lab {
             let asks = case
                 .headers("header")
                 .iter()
-                .any(|line| line.starts_with("Expect"));
+                .any(|line| line.starts_with("Expect"))
+                && case.get("version", "") != "1.0";
             interim.retain(|status| status != "100" || asks && request.body != Some(vec![]));
             interim.dedup();
             facts.insert("interim".to_owned(), interim.join(" "));

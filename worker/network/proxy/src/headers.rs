@@ -67,9 +67,10 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
         let port = port(host).unwrap_or_else(default);
         headers.insert(FORWARDED_PORT, port);
     }
-    headers
-        .entry(REAL_IP)
-        .or_insert_with(|| origin.visitor.clone());
+    // Most load balancers only append to `X-Forwarded-For`, and pass on what a visitor has written here.
+    if origin.visitor != origin.address || !headers.contains_key(REAL_IP) {
+        headers.insert(REAL_IP, origin.visitor.clone());
+    }
     // HTTP/2 splits cookies, but HTTP/1 allows only one such header.
     join(headers, COOKIE, b"; ");
     Ok(())

@@ -31,7 +31,8 @@ async fn health_path_needs_no_host() {
 #[tokio::test]
 async fn https_that_ends_at_a_trusted_proxy_is_not_redirected() {
     let mut node = node!();
-    let headers = "x-forwarded-proto: https\nx-forwarded-for: 192.0.2.7:5100\n";
+    let headers =
+        "x-forwarded-proto: https\nx-forwarded-for: 192.0.2.7:5100\nx-real-ip: 192.0.2.66\n";
     has(&get("s.test/", headers).await, "1.1 308");
     trust(&mut node).await;
     let seen = get("s.test/", headers).await;

@@ -103,6 +103,10 @@ fn keep_admitted(woken: &Receiver<()>, named_bridges: &watch::Receiver<BTreeSet<
         std::thread::sleep(pause);
         // The next check covers the notifications of that pause.
         let _ = woken.try_recv();
+        // The handle can have ended in that pause.
+        if named_bridges.has_changed().is_err() {
+            return;
+        }
     }
 }
 

@@ -36,8 +36,29 @@ struct Application {
 
 /// The applications, configured like the official images.
 #[expect(clippy::too_many_lines, reason = "one table")]
-fn applications() -> [Application; 7] {
+fn applications() -> [Application; 10] {
+    let with_script = |name, packages, script| Application {
+        name,
+        packages,
+        file: ("start", script),
+        config: json!({ "Cmd": ["/start"], "StopSignal": "SIGKILL" }),
+    };
     [
+        with_script(
+            "dokuwiki",
+            &["dokuwiki", "php-cgi"][..],
+            include_str!("applications/dokuwiki.sh"),
+        ),
+        with_script(
+            "tomcat",
+            &["tomcat10", "tomcat10-admin"],
+            include_str!("applications/tomcat.sh"),
+        ),
+        with_script(
+            "radicale",
+            &["radicale"],
+            include_str!("applications/radicale.sh"),
+        ),
         Application {
             name: "nginx",
             packages: &["nginx"],

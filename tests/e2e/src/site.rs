@@ -49,6 +49,35 @@ impl Site {
 
     /// Sends a request such as `GET /`, with headers such as `Cookie: a=1`.
     pub fn request(&self, node: IpAddr, call: &str, headers: &[&str]) -> Result<Response> {
+        self.send(node, call, headers, &[], STEP_MAX)
+    }
+
+    /// Sends a request with a body, whose response can take as long as any other wait of a test.
+    pub fn upload(
+        &self,
+        node: IpAddr,
+        call: &str,
+        headers: &[&str],
+        body: &[u8],
+    ) -> Result<Response> {
+        let length = format!("Content-Length: {}", body.len());
+        self.send(
+            node,
+            call,
+            &[headers, &[&length]].concat(),
+            body,
+            harness::TIMEOUT,
+        )
+    }
+
+    fn send(
+        &self,
+        node: IpAddr,
+        call: &str,
+        headers: &[&str],
+        body: &[u8],
+        limit: Duration,
+    ) -> Result<Response> {
         let first = format!(
             "{call} HTTP/1.1\r\nHost: {}\r\nConnection: close",
             self.host
@@ -56,10 +85,13 @@ impl Site {
         let request = [&[first.as_str()], headers, &["\r\n"]]
             .concat()
             .join("\r\n");
-        match self.tls {
-            Some(_) => exchange(self.handshake(node)?, &request),
-            None => exchange(connect(node, 80)?, &request),
+        let request = [request.as_bytes(), body].concat();
+        if self.tls.is_none() {
+            return exchange(connect(node, 80, limit)?, &request);
         }
+        let stream = self.handshake(node)?;
+        stream.sock.set_read_timeout(Some(limit))?;
+        exchange(stream, &request)
     }
 
     /// Returns the text of a successful response.
@@ -95,7 +127,7 @@ impl Site {
     fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {
         let config = self.tls.clone().context("the site has no TLS")?;
         let connection = ClientConnection::new(config, self.host.clone().try_into()?)?;
-        let mut stream = StreamOwned::new(connection, connect(node, 443)?);
+        let mut stream = StreamOwned::new(connection, connect(node, 443, STEP_MAX)?);
         while stream.conn.is_handshaking() {
             stream.conn.complete_io(&mut stream.sock)?;
         }
@@ -111,16 +143,16 @@ impl Site {
     }
 }
 
-fn connect(node: IpAddr, port: u16) -> Result<TcpStream> {
+fn connect(node: IpAddr, port: u16, limit: Duration) -> Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&(node, port).into(), STEP_MAX)?;
-    stream.set_read_timeout(Some(STEP_MAX))?;
+    stream.set_read_timeout(Some(limit))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-fn exchange(mut stream: impl Read + Write, request: &str) -> Result<Response> {
+fn exchange(mut stream: impl Read + Write, request: &[u8]) -> Result<Response> {
     let mut response = vec![];
-    stream.write_all(request.as_bytes())?;
+    stream.write_all(request)?;
     stream.read_to_end(&mut response)?;
     Response::parse(&response)
 }

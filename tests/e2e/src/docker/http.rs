@@ -24,7 +24,7 @@ impl Response {
         let head = String::from_utf8(head.to_vec())?;
         let status = head.split(' ').nth(1).with_context(text)?.parse()?;
         let mut body = vec![];
-        if head.contains("Transfer-Encoding: chunked") {
+        if head.to_lowercase().contains("transfer-encoding: chunked") {
             while let Some((size, chunk)) = split(rest, b"\r\n") {
                 let size = usize::from_str_radix(str::from_utf8(size)?, 16)?;
                 body.extend(chunk.get(..size).with_context(text)?);
@@ -34,6 +34,12 @@ impl Response {
             body.extend(rest);
         }
         Ok(Self { status, head, body })
+    }
+
+    /// The values of all headers with this name.
+    pub fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
+        let fields = self.head.lines().filter_map(|line| line.split_once(": "));
+        fields.filter_map(move |(key, value)| key.eq_ignore_ascii_case(name).then_some(value))
     }
 
     #[must_use]

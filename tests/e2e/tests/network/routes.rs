@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod certificates;
+mod slow;
 mod trials;
 
 use std::io::Write as _;
@@ -163,7 +164,11 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     manager.run(&format!("{CREATE} --name api --mode global --env NAME=api --route service/api,port=8080,tls=off,strip web:1"));
     let get = |path| lab.outside(|| site.get(manager.address_v6(), path, &[]));
     eventually("the path", || Ok(get("/api/whoami")?.contains("host=api"))).unwrap();
-    assert!(get("/whoami").unwrap().contains("host=web"));
+    let whoami = get("/whoami").unwrap();
+    assert!(
+        whoami.contains("host=web") && whoami.contains("client=192.168.255.254"),
+        "{whoami}"
+    );
 
     let web = Probe::of_service(&lab, 0, "web", 1).unwrap().remove(0);
     let subnet = manager

@@ -1,0 +1,179 @@
+//! Real applications behind a route with HTTPS: login, upload, redirects, and the visitor's address in their logs.
+
+use swarm_e2e::applications::{Packages, download};
+use swarm_e2e::authority::self_signed;
+use swarm_e2e::docker::http::Response;
+
+use super::*;
+
+const HOST: &str = "app.example.com";
+
+/// For `admin:secret`.
+const LOGIN: &str = "Authorization: Basic YWRtaW46c2VjcmV0";
+
+/// An application on the worker, and a visitor who reaches it through the manager.
+struct Visit {
+    lab: Lab,
+    site: Site,
+}
+
+impl Visit {
+    fn begin(application: &str) -> Option<Self> {
+        let packages = download(env!("CARGO_TARGET_TMPDIR").as_ref(), |debian| {
+            Packages::download(debian, &[application])
+        })?;
+        let lab = swarm(1, 1)?;
+        let (_, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
+        lab.node(1)
+            .run(&format!("image load -i {}", archive.display()));
+        let root = self_signed(lab.dir(), "own", &format!("DNS:{HOST}")).unwrap();
+        let manager = lab.node(0);
+        manager.run(&format!(
+            "secret create own {}/own.pem",
+            lab.dir().display()
+        ));
+        manager.run(&format!(
+            "{CREATE} -d --name app --constraint node.role==worker --route {HOST},port=8080,tls=secret:own {application}:1"
+        ));
+        let site = Site::https(HOST, &root).unwrap();
+        let plain = || Site::http(HOST).request(manager.address(), "GET /a?b", &[]);
+        let secure = || site.request(manager.address(), "GET /", &[]);
+        lab.outside(|| eventually(application, || Ok(secure()?.status < 500)))
+            .unwrap();
+        assert_eq!(
+            location(&lab.outside(plain).unwrap()),
+            format!("https://{HOST}/a?b")
+        );
+        Some(Self { lab, site })
+    }
+
+    #[track_caller]
+    fn send(&self, call: &str, headers: &[&str], body: &[u8], status: u16) -> Response {
+        let node = self.lab.node(0).address();
+        let response = self
+            .lab
+            .outside(|| self.site.upload(node, call, headers, body))
+            .unwrap();
+        assert_eq!(
+            response.status,
+            status,
+            "{call}: {}\n{}",
+            response.head,
+            response.text()
+        );
+        response
+    }
+
+    /// Waits until a line of the log has the visitor's address and this text.
+    #[track_caller]
+    fn wait_logged(&self, files: &str, text: &str) {
+        let visitor = self.lab.outside_addresses()[0].to_string();
+        wait_for("the visitor in the log", || {
+            let log =
+                self.lab
+                    .node(0)
+                    .ctl(&["exec", "app", "sh", "-c", &format!("cat {files}")])?;
+            let is_logged = log
+                .lines()
+                .any(|line| line.contains(&visitor) && line.contains(text));
+            Ok(is_logged.then_some(()).ok_or(log))
+        })
+        .unwrap();
+    }
+}
+
+fn location(response: &Response) -> &str {
+    response.headers("location").next().unwrap()
+}
+
+/// The header with which a browser returns the cookies of a response, which must all be for HTTPS.
+fn cookies(response: &Response) -> String {
+    let pairs = response.headers("set-cookie").map(|cookie| {
+        assert!(cookie.to_lowercase().contains("; secure"), "{cookie}");
+        cookie.split(';').next().unwrap()
+    });
+    let pairs: Vec<_> = pairs.filter(|pair| !pair.ends_with("=deleted")).collect();
+    assert!(!pairs.is_empty(), "{}", response.head);
+    format!("Cookie: {}", pairs.join("; "))
+}
+
+/// A ZIP archive without files, and with a comment of 60,000 bytes.
+fn archive() -> Vec<u8> {
+    [
+        &b"PK\x05\x06"[..],
+        &[0; 16],
+        &60_000_u16.to_le_bytes(),
+        &vec![b'x'; 60_000],
+    ]
+    .concat()
+}
+
+#[test]
+fn dokuwiki_works_behind_a_route() {
+    let Some(visit) = Visit::begin("dokuwiki") else {
+        return;
+    };
+    let form = ["Content-Type: application/x-www-form-urlencoded"];
+    visit.send("POST /doku.php?do=login", &form, b"u=admin&p=wrong", 403);
+    let login = visit.send("POST /doku.php?do=login", &form, b"u=admin&p=secret", 302);
+    assert_eq!(
+        location(&login),
+        format!("https://{HOST}/doku.php?id=start")
+    );
+
+    let session = cookies(&login);
+    let page = visit
+        .send("GET /doku.php?id=start", &[&session], b"", 200)
+        .text();
+    let token = &page.split_once("sectok=").unwrap().1[..32];
+    let upload = format!("POST /lib/exe/ajax.php?call=mediaupload&qqfile=a.zip&sectok={token}");
+    let headers = [&session, "Content-Type: application/octet-stream"];
+    visit.send(&upload, &headers, &archive(), 200);
+    let stored = visit.send("GET /lib/exe/fetch.php?media=a.zip", &[], b"", 200);
+    assert!(stored.body == archive());
+    visit.wait_logged("/var/lib/dokuwiki/data/meta/_media.changes", "a.zip");
+}
+
+#[test]
+fn tomcat_works_behind_a_route() {
+    let Some(visit) = Visit::begin("tomcat") else {
+        return;
+    };
+    let redirect = visit.send("GET /manager/", &[], b"", 302);
+    assert_eq!(location(&redirect), format!("https://{HOST}/manager/html"));
+    visit.send("GET /manager/html", &[], b"", 401);
+    let session = cookies(&visit.send("GET /manager/html", &[LOGIN], b"", 200));
+    visit.send("GET /manager/html", &[LOGIN, &session], b"", 200);
+
+    let deployed = visit.send(
+        "PUT /manager/text/deploy?path=/shop",
+        &[LOGIN],
+        &archive(),
+        200,
+    );
+    assert!(deployed.text().starts_with("OK"), "{}", deployed.text());
+    visit.wait_logged("/var/log/tomcat10/*.txt", "path=/shop");
+}
+
+#[test]
+fn radicale_works_behind_a_route() {
+    let Some(visit) = Visit::begin("radicale") else {
+        return;
+    };
+    let redirect = visit.send("GET /", &[], b"", 302);
+    assert!(
+        !location(&redirect).starts_with("http:"),
+        "{}",
+        redirect.head
+    );
+    visit.send("PROPFIND /admin/", &[], b"", 401);
+    visit.send("PROPFIND /admin/", &[LOGIN, "Depth: 1"], b"", 207);
+    visit.send("MKCALENDAR /admin/work/", &[LOGIN], b"", 201);
+
+    let event = "BEGIN:VCALENDAR\r\nVERSION:2.0\r\nBEGIN:VEVENT\r\nUID:a\r\nDTSTART:20300101T090000Z\r\n\
+        SUMMARY:Release\r\nEND:VEVENT\r\nEND:VCALENDAR\r\n";
+    visit.send("PUT /admin/work/a.ics", &[LOGIN], event.as_bytes(), 201);
+    let stored = visit.send("GET /admin/work/a.ics", &[LOGIN], b"", 200);
+    assert!(stored.text().contains("SUMMARY:Release"));
+    visit.wait_logged("/data/log", "PUT request");
+}

@@ -9,7 +9,6 @@ use manager::control_api::ControlApi;
 use store::State;
 use swarm_tests::scenario::{Behavior, World};
 use types::deployment::{DeploymentView, Outcome};
-use types::trial::TrialState;
 use types::update::{FailureAction, UpdateState};
 use types::{Service, ServiceId, ServiceSpec, TaskSpec};
 
@@ -42,7 +41,7 @@ struct Seen {
     is_up: bool,
     /// The versions that were in a trial.
     tried: BTreeSet<u64>,
-    /// The versions that have passed one.
+    /// The versions with steps that were rolled out, after a trial or before they got the steps.
     passed: BTreeSet<u64>,
     /// The slots that have served since they were added, or since their node has returned.
     served: BTreeSet<visitors::SlotName>,
@@ -367,7 +366,7 @@ impl Seen {
             .all(|it| *it == present);
         self.rejected
             .extend((!is_good(&old.spec.task)).then_some(present));
-        // It only undoes a change of placement that came after the trial.
+        // It only undoes a change of placement that came during the rolling update.
         let keeps_passed = target == present && self.passed.contains(&target);
         let has_worked = has_worked || keeps_passed;
         let has_stopped_early =
@@ -475,9 +474,9 @@ impl Seen {
         )?;
         self.served.extend(&visitors.slots);
         self.served.retain(|slot| visitors.filled.contains(slot));
-        if service
-            .trial
-            .is_some_and(|it| it.state == TrialState::Passed)
+        if !service.spec.update_steps().is_empty()
+            && service.open_trial().is_none()
+            && is_deploying(service)
         {
             self.passed.insert(version(&service.spec.task));
         }

@@ -33,7 +33,7 @@ pub(super) struct Rules {
 /// The observations of one service.
 #[derive(Default)]
 struct Seen {
-    /// The versions that had all visitors at some time, before two further ones were deployed.
+    /// The versions that had all visitors at some time, before two further ones were deployed, and not as candidates.
     worked: BTreeSet<u64>,
     /// The faulty versions that were rolled back, although they may have served for a moment.
     rejected: BTreeSet<u64>,
@@ -481,14 +481,16 @@ impl Seen {
             self.passed.insert(version(&service.spec.task));
         }
         self.is_up = !visitors.slots.is_empty();
-        let mut sides = service.previous_spec.iter().chain([&service.spec]);
+        let is_candidate = service.open_trial().is_some_and(|trial| trial.share < 100);
+        let deployed = (!is_candidate).then_some(&service.spec);
+        let mut sides = service.previous_spec.iter().chain(deployed);
         if visitors.versions.len() == 1 && sides.any(|side| version(&side.task) == oldest) {
             self.worked.insert(oldest);
         }
         if visitors.sole == Some(version(&service.spec.task))
             && is_good(&service.spec.task)
             && visitors.is_settled
-            && service.open_trial().is_none_or(|trial| trial.share == 100)
+            && !is_candidate
         {
             self.oldest_allowed = oldest;
         }

@@ -146,11 +146,8 @@ pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
     let daemon = node.pids_of("swarmd").unwrap()[0];
     for signal in [SIGCONT, SIGSTOP] {
         let (client, _) = stalled_export(node);
-        assert!(
-            node.finish("doctor", "")
-                .text()
-                .contains("paused for its export")
-        );
+        let report = writer.lab.node(0).finish("doctor", "").text();
+        assert!(report.contains("paused for its export"), "{report}");
         let paused = std::fs::read(file(node, "rows", "log")).unwrap();
         node.signal(daemon, signal).unwrap();
         eventually("the next write", || {

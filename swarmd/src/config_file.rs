@@ -122,6 +122,15 @@ impl ConfigFile {
         if key == "hosts" {
             values = self.socket_of(values).into_iter().map(Some).collect();
         }
+        // Earlier versions have ignored this key, and started with any value.
+        if key == "ip"
+            && value
+                .as_str()
+                .is_none_or(|text| text.parse::<std::net::IpAddr>().is_err())
+        {
+            self.ignore(key, &format!("{value} is not an IP address"));
+            return Ok(());
+        }
         if key == "default-network-opts" {
             values = self.network_options(value).into_iter().map(Some).collect();
         }

@@ -495,6 +495,7 @@ mod tests {
             (r#""hosts": ["fd://", "unix:///run/d.sock"]"#, "", "--docker-socket=/run/d.sock", "hosts: fd://"),
             (r#""ip": "127.0.0.1", "metrics-addr": "localhost:9323""#, "", "--ip=127.0.0.1 --metrics-addr=localhost:9323", ""),
             (r#""default-network-opts": {"bridge": {"mtu": "1400", "x": "1"}}"#, "", "--default-network-opt=bridge=mtu=1400", "default-network-opts: bridge=x=1"),
+            (r#""ip": "localhost""#, "", "", "ip"),
             (r#""bip": "10.0.0.1/24", "typo": 1"#, "", "", "bip typo"),
         ];
         for (settings, given, options, ignored) in table {

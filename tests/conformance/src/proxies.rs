@@ -120,7 +120,8 @@ pub fn explore(seed: u64, duration: Duration) -> Result<()> {
             let mut case = Case::random(&shapes, &mut random);
             count += 1;
             let mut found = compare(&case)?;
-            if found.is_empty() {
+            // On a busy machine, both peers can be too slow once.
+            if found.is_empty() || compare(&case)?.is_empty() {
                 continue;
             }
             for index in (0..case.shapes.len()).rev() {

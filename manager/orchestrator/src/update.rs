@@ -105,6 +105,15 @@ fn next_slots(
     }
     if progress.failures == 0 && only_restarts_remain(view, filled) {
         note_takeover(view.service, plan);
+    } else if !view.is_rolling_back() && first_version_runs(view, filled) {
+        plan.add(vec![Action::Rollout {
+            service: view.service.id,
+            version: view.service.meta.version,
+            rollout: Rollout {
+                working: Working::Previous,
+                ..view.service.rollout()
+            },
+        }]);
     }
     let room = view.parallelism().saturating_sub(progress.busy);
     if (room < progress.stale.len() || progress.is_retrying)
@@ -191,24 +200,27 @@ pub(crate) fn open(
         completed_at: Timestamp::default(),
         message: "update in progress".to_owned(),
     }));
-    // The first version may be too young for a result. It is still the best one to keep, unless it has failed.
-    let previous_runs = |previous: &types::ServiceSpec| {
-        let mut tasks = slots.values().flat_map(Slot::live);
-        previous.needs_other_tasks(&view.service.spec)
-            && tasks.any(|task| view.runs(task) && task.spec == previous.task)
-    };
     if let Some(rollout) = &mut service.rollout
-        && rollout.working == Working::Neither
-        && view.service.present_deployment().replaced != Outcome::Failed
-        && view
-            .service
-            .previous_spec
-            .as_ref()
-            .is_some_and(previous_runs)
+        && first_version_runs(view, slots)
     {
         rollout.working = Working::Previous;
     }
     plan.service = Some(service);
+}
+
+/// The first version may be too young for a result. Once it runs, it is still the best one to keep, unless it has failed.
+fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<'_>>) -> bool {
+    let service = view.service;
+    let runs = |previous: &types::ServiceSpec| {
+        let mut tasks = slots.values().flat_map(Slot::live);
+        previous.needs_other_tasks(&service.spec)
+            && tasks.any(|task| view.runs(task) && task.spec == previous.task)
+    };
+    service
+        .rollout
+        .is_some_and(|it| it.working == Working::Neither)
+        && service.present_deployment().replaced != Outcome::Failed
+        && service.previous_spec.as_ref().is_some_and(runs)
 }
 
 /// Stores that the new version has all visitors, so that the next deployment does not return to the one before.

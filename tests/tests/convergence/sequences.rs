@@ -86,12 +86,15 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
         Deploy, DeployAgain, Drain, Force, Rollback, RollbackTo, Settings, StackRollback, Steps,
         Update, Wait,
     };
-    use command::Kind::{Crashes, CrashesLate, NeverListens, OtherPort, Slow};
+    use command::Kind::{Crashes, CrashesLate, Good, NeverListens, OtherPort, Slow};
     use command::Target::{Database, Web};
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 5] = [
+    let sequences: [&[Command]; 6] = [
+        // The first version only starts during its update.
+        &[DeployAgain, Wait(8000), Command::Remove(Web), Command::RenameDatabase, Wait(1000), Deploy(Web, OtherPort),
+            Wait(2500), Deploy(Web, Good), Rollback(Web)],
         // A trial begins during a rollback with another order.
         &[Steps("100%:6s"), DeployAgain, Update(Web, Slow), Wait(2500), Force(Web), Wait(8000), Deploy(Web, Crashes),
             Settings(StartFirst, 2, FailureAction::Rollback), Wait(0), Command::UpdateWithoutRoute(CrashesLate)],

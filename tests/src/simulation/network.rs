@@ -37,7 +37,7 @@ const BACKLOG_MAX: usize = 64;
 /// Time limit for connecting to an unreachable node, as between daemons.
 const CONNECT_TIMEOUT: Duration = transport::tls::CONNECT_TIMEOUT;
 /// Keepalive of connections, as between daemons.
-const KEEPALIVE: Duration = Duration::from_secs(3);
+pub(super) const KEEPALIVE: Duration = Duration::from_secs(3);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 

@@ -6,6 +6,10 @@ use std::time::Duration;
 /// Linux waits this much longer than a round trip before it repeats a packet.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
 
+/// Longest delay of a packet. A longer one could make a ping miss its deadline, which closes the
+/// connection. That is a broken link, not a lossy one, and tests choose it with a partition.
+const DELAY_MAX: Duration = super::network::KEEPALIVE.checked_div(2).unwrap();
+
 /// Clones share the settings.
 #[derive(Clone)]
 pub(super) struct Quality(Arc<Mutex<Settings>>);
@@ -40,7 +44,7 @@ impl Quality {
         let mut pause = settings.round_trip + RETRANSMISSION_MIN;
         loop {
             settings.dice = settings.dice * 48_271 % 0x7fff_ffff;
-            if settings.dice % 100 >= settings.loss {
+            if settings.dice % 100 >= settings.loss || delay + pause >= DELAY_MAX {
                 return delay;
             }
             (delay, pause) = (delay + pause, pause * 2);

@@ -265,11 +265,7 @@ impl Cli {
     /// The target of the command. Flags take precedence over environment variables, which take
     /// precedence over the current context.
     fn target(&self) -> Result<Target, Error> {
-        let set = |name| {
-            std::env::var(name)
-                .ok()
-                .filter(|it: &String| !it.is_empty())
-        };
+        let set = |name| std::env::var(name).ok().filter(|it: &String| !it.is_empty());
         if let Some(host) = &self.host {
             return Ok(Target::Host(host.clone()));
         }
@@ -288,9 +284,7 @@ impl Cli {
             Ok(store) => store.current()?,
             Err(_) => None,
         };
-        Ok(Target::Context(
-            current.unwrap_or_else(|| DEFAULT.to_owned()),
-        ))
+        Ok(Target::Context(current.unwrap_or_else(|| DEFAULT.to_owned())))
     }
 }
 
@@ -322,21 +316,13 @@ mod tests {
         fn check(command: &clap::Command, path: &str) {
             let path = format!("{path} {}", command.get_name());
             if command.has_subcommands() {
-                command
-                    .get_subcommands()
-                    .for_each(|command| check(command, &path));
+                command.get_subcommands().for_each(|command| check(command, &path));
             } else {
-                let help = command
-                    .get_after_help()
-                    .map(ToString::to_string)
-                    .unwrap_or_default();
+                let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
                 assert!(help.starts_with("Examples:\n  swarmctl "), "{path}: {help}");
                 assert!(command.get_about().is_some(), "{path} has no description");
                 let width = help.lines().map(str::len).max();
-                assert!(
-                    width <= Some(100),
-                    "{path}: longer lines are broken: {help}"
-                );
+                assert!(width <= Some(100), "{path}: longer lines are broken: {help}");
             }
         }
         check(&super::Cli::command(), "");
@@ -372,9 +358,8 @@ mod tests {
                     Some("Schedule") => &["schedule_"],
                     Some(heading) => panic!("add the flags of heading {heading} to this test"),
                 };
-                let is_member = prefixes
-                    .iter()
-                    .any(|prefix| format!("{flag}_").starts_with(prefix));
+                let is_member =
+                    prefixes.iter().any(|prefix| format!("{flag}_").starts_with(prefix));
                 assert!(
                     is_member,
                     "{}: {flag} is listed under {:?}",

@@ -31,10 +31,7 @@ pub(crate) enum Error {
     Response(#[from] proto::ConvertError),
     /// A file cannot be read or written.
     #[error("{}: {source}", path.display())]
-    File {
-        path: PathBuf,
-        source: std::io::Error,
-    },
+    File { path: PathBuf, source: std::io::Error },
     /// The operation failed.
     #[error("{0}")]
     Failed(String),
@@ -105,9 +102,7 @@ impl Error {
     pub(crate) fn needs_manager(&self) -> bool {
         let is_no_manager = |status: &tonic::Status| {
             status.code() == tonic::Code::FailedPrecondition
-                && status
-                    .message()
-                    .starts_with("this node is not a swarm manager")
+                && status.message().starts_with("this node is not a swarm manager")
         };
         matches!(self, Self::Refused(status) if is_no_manager(status))
     }
@@ -146,10 +141,7 @@ fn message(status: &tonic::Status) -> String {
     }
     // Errors of the daemon have no source.
     let is_of_connection = std::error::Error::source(status).is_some()
-        && matches!(
-            status.code(),
-            tonic::Code::Unavailable | tonic::Code::Unknown
-        );
+        && matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown);
     match status.message() {
         "" => format!("the daemon returned {:?} without a message", status.code()),
         message if message.starts_with("h2 protocol error") || message == "transport error" => {
@@ -164,11 +156,7 @@ fn message(status: &tonic::Status) -> String {
 }
 
 fn lines(errors: &[Error]) -> String {
-    errors
-        .iter()
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join("\n")
+    errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -186,9 +174,6 @@ mod tests {
         let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
         let status = tonic::Status::from_error(Box::new(tonic::ConnectError(Box::new(refused))));
         assert!(message(&status).starts_with("lost the connection to the daemon"));
-        assert_eq!(
-            message(&tonic::Status::unavailable("no leader")),
-            "no leader"
-        );
+        assert_eq!(message(&tonic::Status::unavailable("no leader")), "no leader");
     }
 }

@@ -28,11 +28,7 @@ use crate::error::Error;
 #[must_use]
 pub fn main() -> ExitCode {
     completion::complete();
-    let result = if docker::is_called() {
-        block_on(docker::run())
-    } else {
-        run()
-    };
+    let result = if docker::is_called() { block_on(docker::run()) } else { run() };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

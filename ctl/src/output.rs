@@ -91,10 +91,7 @@ pub(crate) fn redraw(stream: Stream, drawn: usize, lines: &[String], width: usiz
     }
     for line in lines {
         // A line that wraps would count twice when the cursor moves up.
-        let line: String = escape::value(line)
-            .chars()
-            .take(width.saturating_sub(1))
-            .collect();
+        let line: String = escape::value(line).chars().take(width.saturating_sub(1)).collect();
         out.push_str(&format!("\x1b[2K{line}\n"));
     }
     // Clears the rest if there were more lines before.

@@ -42,9 +42,7 @@ async fn announce(context: &LoopContext) {
         let state = leader.store.state();
         let is_lost = |node: NodeId| !leader.dispatcher.has_session(node);
         let due = schedule.select(&state, is_lost, Instant::now());
-        context
-            .monitor
-            .record_run(leader.system.now(), state.version(), due.len());
+        context.monitor.record_run(leader.system.now(), state.version(), due.len());
         let request = request(&state);
         let calls = due.into_iter().map(|(node, addr)| {
             let (dialer, request) = (leader.nodes.clone(), request.clone());
@@ -71,16 +69,11 @@ async fn announce(context: &LoopContext) {
 
 /// The managers according to the store.
 fn request(state: &State) -> AnnounceManagersRequest {
-    let members = state
-        .managers()
-        .filter_map(|node| node.manager_status.as_ref());
+    let members = state.managers().filter_map(|node| node.manager_status.as_ref());
     let cluster = state.cluster();
     AnnounceManagersRequest {
         managers: members
-            .map(|member| AnnouncedManager {
-                raft_id: member.raft_id,
-                addr: member.addr.clone(),
-            })
+            .map(|member| AnnouncedManager { raft_id: member.raft_id, addr: member.addr.clone() })
             .collect(),
         recovered_at: cluster.map_or(0, |cluster| cluster.access.recovered_at.0),
     }

@@ -37,17 +37,12 @@ impl Planner for WithReports {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        self.autoscaler
-            .record(context.state, self.dispatcher.take_loads());
+        self.autoscaler.record(context.state, self.dispatcher.take_loads());
         for (node, report) in self.dispatcher.take_requests() {
-            self.autoscaler
-                .record_requests(context.state, node, &report, context.now);
+            self.autoscaler.record_requests(context.state, node, &report, context.now);
             self.error_rates.record(&report);
         }
-        let (mut plan, verdicts) = (
-            self.autoscaler.plan(context),
-            self.error_rates.plan(context),
-        );
+        let (mut plan, verdicts) = (self.autoscaler.plan(context), self.error_rates.plan(context));
         plan.transactions.extend(verdicts.transactions);
         plan.wake_at = plan.wake_at.into_iter().chain(verdicts.wake_at).min();
         plan

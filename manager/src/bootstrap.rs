@@ -98,11 +98,7 @@ impl InitialState {
         let mut node = Node {
             id: NodeId::generate(&mut system.random()),
             meta: Meta::default(),
-            spec: NodeSpec {
-                role,
-                availability,
-                ..NodeSpec::default()
-            },
+            spec: NodeSpec { role, availability, ..NodeSpec::default() },
             role,
             description: None,
             status: NodeStatus::default(),
@@ -111,19 +107,11 @@ impl InitialState {
             certificate: NodeCertificate::default(),
         };
         let key = PrivateKey::generate()?;
-        let subject = Subject {
-            cluster_id: cluster.id,
-            role,
-            node_id: node.id,
-        };
+        let subject = Subject { cluster_id: cluster.id, role, node_id: node.id };
         let validity = effective_validity(cluster.spec.node_cert_expiry, cert_expiry_min);
         let chain = root.issue(&key.csr_pem()?, &subject, validity, now)?;
         node.certificate.keys = vec![chain_key_digest(&chain)?];
-        Ok(Self {
-            identity: Identity::new(key, &chain, bundle)?,
-            cluster,
-            node,
-        })
+        Ok(Self { identity: Identity::new(key, &chain, bundle)?, cluster, node })
     }
 }
 
@@ -148,15 +136,10 @@ pub(crate) async fn create_cluster(
     system: &System,
 ) -> Result<(), Error> {
     raft.bootstrap(addr).await?;
-    node.manager_status = Some(ManagerStatus {
-        raft_id: raft.member_id(),
-        addr: addr.to_owned(),
-    });
+    node.manager_status = Some(ManagerStatus { raft_id: raft.member_id(), addr: addr.to_owned() });
     let ingress = ingress(cluster.spec.network.encrypt_all, system);
     let objects = [cluster.into(), node.into(), ingress.into()];
-    proposer
-        .propose(objects.map(Action::Create).to_vec())
-        .await?;
+    proposer.propose(objects.map(Action::Create).to_vec()).await?;
     Ok(())
 }
 
@@ -171,11 +154,7 @@ fn ingress(encrypted: bool, system: &System) -> Network {
             encrypted,
             // Clients of both address families see their own address.
             ipv6: true,
-            options: [(
-                PROXY_ADDRESS_OPTION.to_owned(),
-                PROXY_ADDRESS_DEFAULT.to_owned(),
-            )]
-            .into(),
+            options: [(PROXY_ADDRESS_OPTION.to_owned(), PROXY_ADDRESS_DEFAULT.to_owned())].into(),
             ..NetworkSpec::default()
         },
         subnets: vec![],

@@ -17,11 +17,7 @@ pub(crate) struct Feed {
 impl Feed {
     /// Creates a feed whose planner has seen nothing.
     pub(crate) fn new(store: Store) -> Self {
-        Self {
-            watch: store.watch(),
-            store,
-            seen: Version::default(),
-        }
+        Self { watch: store.watch(), store, seen: Version::default() }
     }
 
     /// The last version that the planner has seen.
@@ -53,10 +49,7 @@ impl Feed {
     fn feed(&mut self, planner: &mut dyn Planner, event: Event) {
         match event {
             Event::Commit(commit) if commit.version > self.seen => {
-                commit
-                    .changes
-                    .iter()
-                    .for_each(|change| planner.observe(change));
+                commit.changes.iter().for_each(|change| planner.observe(change));
                 self.seen = commit.version;
             }
             Event::Commit(_) => {}

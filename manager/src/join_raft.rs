@@ -48,10 +48,7 @@ impl Joining {
                 .map_err(|_| "the leader has not added this member yet")?
                 .map_err(|_| "the Raft member has stopped")?;
         }
-        let member = ManagerStatus {
-            raft_id: self.raft.member_id(),
-            addr: self.addr.clone(),
-        };
+        let member = ManagerStatus { raft_id: self.raft.member_id(), addr: self.addr.clone() };
         let declared = self.declarations.declare(self.node_id, member).await;
         declared.map_err(|error| chain(&error))
     }

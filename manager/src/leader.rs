@@ -68,10 +68,8 @@ pub(crate) async fn run(leader: &Leader, shutdown: CancellationToken) {
 
 /// Runs all loops until the token is canceled, then waits until they have ended.
 async fn lead(leader: &Leader, shutdown: &CancellationToken) {
-    let proposer: Arc<dyn Propose> = Arc::new(RaftProposer::leading(
-        leader.raft.clone(),
-        leader.system.clone(),
-    ));
+    let proposer: Arc<dyn Propose> =
+        Arc::new(RaftProposer::leading(leader.raft.clone(), leader.system.clone()));
     let mut loops = JoinSet::new();
     for (it, monitor) in LOOPS.iter().zip(&*leader.monitors) {
         let context = LoopContext {
@@ -142,10 +140,8 @@ mod tests {
     /// counted failures, and its last error.
     async fn panicking(on_panic: OnPanic) -> (u32, u64, String) {
         let it = LOOPS.iter().find(|it| it.on_panic == on_panic).unwrap();
-        let (system, monitor) = (
-            System::new(|| Timestamp::from_secs(1), OsRandom),
-            LoopMonitor::default(),
-        );
+        let (system, monitor) =
+            (System::new(|| Timestamp::from_secs(1), OsRandom), LoopMonitor::default());
         let starts = AtomicU32::new(0);
         let run = || async {
             starts.fetch_add(1, Ordering::Relaxed);

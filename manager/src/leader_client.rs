@@ -44,10 +44,7 @@ impl LeaderClient {
             let status = self.raft.status();
             let status = status.borrow();
             // A new leader starts its services within moments. It must not send requests to itself.
-            status
-                .leader_addr()
-                .filter(|_| !status.is_leader)
-                .map(str::to_owned)
+            status.leader_addr().filter(|_| !status.is_leader).map(str::to_owned)
         };
         let missing = || Status::unavailable("the swarm has no leader at the moment, try again");
         let channel = self.dialer.dial(&leader.ok_or_else(missing)?).await;
@@ -59,10 +56,8 @@ impl LeaderClient {
         if let Some(permitted) = self.dispatcher.permit(self.node_id, node, request) {
             return permitted;
         }
-        let message = PermitContainerRequest {
-            node_id: node.to_string(),
-            request: Some(request.into()),
-        };
+        let message =
+            PermitContainerRequest { node_id: node.to_string(), request: Some(request.into()) };
         let permitted = self.forward(|leader| async move {
             let mut leader = DispatcherClient::new(leader);
             leader.permit_container(message).await
@@ -91,26 +86,19 @@ impl LeaderRequests for LeaderClient {
         });
         let lost = |status| Error::Logs(message(status));
         let batches = forwarded.await.map_err(lost)?;
-        Ok(batches
-            .map(move |batch| batch.map(LogBatch::from).map_err(lost))
-            .boxed())
+        Ok(batches.map(move |batch| batch.map(LogBatch::from).map_err(lost)).boxed())
     }
 
     async fn check_networks(&self, with_hosts: bool) -> Result<Vec<NodeCheck>, Error> {
         if let Some(checks) = self.dispatcher.check_networks(with_hosts).await {
             return Ok(checks);
         }
-        let request = VerifyNetworksRequest {
-            with_hosts,
-            ..VerifyNetworksRequest::default()
-        };
+        let request = VerifyNetworksRequest { with_hosts, ..VerifyNetworksRequest::default() };
         let forwarded = self.forward(|leader| async move {
             let mut leader = ControlClient::new(leader);
             leader.verify_networks(request).await
         });
-        let forwarded = forwarded
-            .await
-            .map_err(|status| Error::Checks(message(status)));
+        let forwarded = forwarded.await.map_err(|status| Error::Checks(message(status)));
         let nodes = forwarded?.nodes.into_iter();
         nodes
             .map(|node| NodeCheck::try_from(node).map_err(|e| Error::Checks(e.to_string())))

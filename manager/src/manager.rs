@@ -78,10 +78,8 @@ impl Manager {
             events: events.clone(),
             system: system.clone(),
         });
-        let log_broker = LogBroker::new(log_broker::Options {
-            store: store.clone(),
-            system: system.clone(),
-        });
+        let log_broker =
+            LogBroker::new(log_broker::Options { store: store.clone(), system: system.clone() });
         let leader = Arc::new(LeaderClient {
             node_id: parts.node_id,
             raft: raft.clone(),
@@ -279,10 +277,7 @@ impl Manager {
     #[boxed::future]
     pub async fn stop(&self) {
         self.events.end();
-        if tokio::time::timeout(MEMBER_STOP_TIMEOUT, self.stop_member())
-            .await
-            .is_err()
-        {
+        if tokio::time::timeout(MEMBER_STOP_TIMEOUT, self.stop_member()).await.is_err() {
             tracing::warn!("Raft member did not stop in time");
         }
         self.tasks.stop(SERVICES_STOP_TIMEOUT).await;
@@ -336,10 +331,7 @@ async fn open_events(options: Option<DiskOptions>, tasks: &TaskGroup) -> EventLo
         }
         Err(error) => {
             let error = failure::chain(&error);
-            tracing::error!(
-                error,
-                "failed to open the stored events: new ones are only in memory"
-            );
+            tracing::error!(error, "failed to open the stored events: new ones are only in memory");
             EventLog::default()
         }
     }

@@ -34,17 +34,7 @@ pub(crate) async fn run(context: LoopContext) {
 }
 
 async fn reconcile(context: &LoopContext) {
-    let LoopContext {
-        leader:
-            Leader {
-                store,
-                raft,
-                system,
-                ..
-            },
-        monitor,
-        ..
-    } = context;
+    let LoopContext { leader: Leader { store, raft, system, .. }, monitor, .. } = context;
     let mut watch = store.watch();
     let mut undeclared = Undeclared::default();
     loop {
@@ -67,11 +57,7 @@ async fn reconcile(context: &LoopContext) {
                     break;
                 }
                 Err(problem) => {
-                    tracing::warn!(
-                        ?step,
-                        error = problem,
-                        "failed to change the Raft membership"
-                    );
+                    tracing::warn!(?step, error = problem, "failed to change the Raft membership");
                     monitor.record_error(system.now(), problem);
                 }
             }

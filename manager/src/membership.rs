@@ -53,22 +53,14 @@ impl MembershipStatus for LocalMembership {
     fn reachable(&self, raft_id: u64) -> bool {
         let status = self.raft.status();
         let status = status.borrow();
-        status
-            .members
-            .iter()
-            .any(|it| it.id == raft_id && it.reachable)
+        status.members.iter().any(|it| it.id == raft_id && it.reachable)
     }
 
     fn managers(&self) -> Vec<RaftMember> {
         let status = self.raft.status();
         let status = status.borrow();
         let voters = status.members.iter().filter(|it| it.voter);
-        voters
-            .map(|it| RaftMember {
-                raft_id: it.id,
-                addr: it.addr.clone(),
-            })
-            .collect()
+        voters.map(|it| RaftMember { raft_id: it.id, addr: it.addr.clone() }).collect()
     }
 
     async fn remove_member(&self, raft_id: u64) -> Result<(), String> {
@@ -83,17 +75,9 @@ mod tests {
 
     #[test]
     fn own_address_is_last_unless_this_manager_leads() {
-        let members = (1..=3).map(|id| Member {
-            id,
-            addr: format!("m{id}"),
-            voter: true,
-            reachable: true,
-        });
-        let mut status = Status {
-            member_id: 1,
-            members: members.collect(),
-            ..Status::default()
-        };
+        let members =
+            (1..=3).map(|id| Member { id, addr: format!("m{id}"), voter: true, reachable: true });
+        let mut status = Status { member_id: 1, members: members.collect(), ..Status::default() };
         for (leader, expected) in [
             (None, ["m2", "m3", "new"]),
             (Some(3), ["m3", "m2", "new"]),

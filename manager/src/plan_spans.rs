@@ -34,10 +34,7 @@ pub(crate) fn begin(
     let span = |(service, count)| {
         let parent = state.service(service)?.trace_at(planned_at)?;
         let span = Span::caused_by(Some(parent), name, planned_at);
-        Some(
-            span.with("swarm.service.id", service)
-                .with("swarm.tasks", count),
-        )
+        Some(span.with("swarm.service.id", service).with("swarm.tasks", count))
     };
     tasks.into_iter().filter_map(span).collect()
 }

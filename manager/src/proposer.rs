@@ -34,21 +34,13 @@ impl RaftProposer {
     /// Proposer for requests of users and nodes: any manager accepts them, the leader commits them.
     #[must_use]
     pub fn new(raft: Raft, system: System) -> Self {
-        Self {
-            raft,
-            scope: ProposeScope::AnyLeader,
-            system,
-        }
+        Self { raft, scope: ProposeScope::AnyLeader, system }
     }
 
     /// Proposer for decisions of the leader: rejected after this manager has lost leadership.
     #[must_use]
     pub fn leading(raft: Raft, system: System) -> Self {
-        Self {
-            raft,
-            scope: ProposeScope::OwnLeadership,
-            system,
-        }
+        Self { raft, scope: ProposeScope::OwnLeadership, system }
     }
 }
 
@@ -64,10 +56,7 @@ impl Propose for RaftProposer {
         actions: Vec<Action>,
         record: EventRecord,
     ) -> Result<Version, ProposeError> {
-        let transaction = Transaction {
-            now: self.system.now(),
-            actions,
-        };
+        let transaction = Transaction { now: self.system.now(), actions };
         let data = codec::encode_entry(&transaction, &record);
         if data.len() > TRANSACTION_BYTES_MAX {
             let (bytes, max) = (data.len(), TRANSACTION_BYTES_MAX);
@@ -103,13 +92,9 @@ fn refused(error: Error) -> ProposeError {
     match error {
         Error::NoLeader => ProposeError::NoLeader,
         Error::Indeterminate { .. } | Error::Timeout { .. } => ProposeError::Timeout,
-        Error::TooLarge {
-            size_bytes,
-            max_bytes,
-        } => ProposeError::TooLarge {
-            bytes: size_bytes,
-            max: max_bytes,
-        },
+        Error::TooLarge { size_bytes, max_bytes } => {
+            ProposeError::TooLarge { bytes: size_bytes, max: max_bytes }
+        }
         // The leader has an earlier version, and nothing was written.
         Error::Refused { reason } => ProposeError::Refused(Refusal {
             action: 0,

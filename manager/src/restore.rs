@@ -64,20 +64,14 @@ impl RestoredState {
             store::RestoreError::Newer(reason) => RestoreError::Newer(reason),
             store::RestoreError::Invalid(reason) => RestoreError::State(reason),
         })?;
-        let cluster = state
-            .cluster()
-            .ok_or_else(|| invalid(&"the cluster object is missing"))?;
+        let cluster = state.cluster().ok_or_else(|| invalid(&"the cluster object is missing"))?;
         let key = PrivateKey::generate()?;
         let csr_pem = key.csr_pem()?;
         let (node, is_known) = match previous(&state, hostname, volumes) {
             Some(node) => (Node::clone(node), true),
             None => (Node::new(NodeId::generate(&mut system.random())), false),
         };
-        let subject = Subject {
-            cluster_id: cluster.id,
-            role: NodeRole::Manager,
-            node_id: node.id,
-        };
+        let subject = Subject { cluster_id: cluster.id, role: NodeRole::Manager, node_id: node.id };
         let now = system.now();
         let chain = signer::issue_restored(cluster, &subject, &csr_pem, cert_expiry_min, now);
         let chain = chain.map_err(|error| RestoreError::Certificate(error.to_string()))?;
@@ -106,9 +100,7 @@ impl RestoredState {
             system,
         };
         let mut restored = state;
-        let version = Version {
-            index: this.index + 1,
-        };
+        let version = Version { index: this.index + 1 };
         let first = this.transaction(ManagerStatus::default());
         let applied = restored.apply(version, &first);
         applied.map_err(|error| invalid(&error))?;
@@ -117,14 +109,8 @@ impl RestoredState {
 
     /// The first transaction of the restored cluster.
     fn transaction(&self, member: ManagerStatus) -> Transaction {
-        let recover = Action::Recover {
-            node: self.node_id,
-            member,
-        };
-        Transaction {
-            now: self.system.now(),
-            actions: vec![self.node.clone(), recover],
-        }
+        let recover = Action::Recover { node: self.node_id, member };
+        Transaction { now: self.system.now(), actions: vec![self.node.clone(), recover] }
     }
 
     /// Creates the Raft group, reachable at `addr`. The manager finds it when it starts. Returns the
@@ -134,10 +120,8 @@ impl RestoredState {
         options: raft::Options,
         addr: &str,
     ) -> Result<DecodedSnapshot, Error> {
-        let snapshot = DecodedSnapshot {
-            index: self.index,
-            state: std::mem::take(&mut self.state),
-        };
+        let snapshot =
+            DecodedSnapshot { index: self.index, state: std::mem::take(&mut self.state) };
         let seed = raft::Seed {
             index: self.index,
             state: std::mem::take(&mut self.encoded),
@@ -184,19 +168,13 @@ mod tests {
 
     #[test]
     fn manager_continues_only_on_a_machine_with_its_volumes() {
-        let volumes = vec![NodeVolume {
-            name: "db".to_owned(),
-            ..NodeVolume::default()
-        }];
+        let volumes = vec![NodeVolume { name: "db".to_owned(), ..NodeVolume::default() }];
         let mut node = types::testing::node(1);
         node.spec.role = NodeRole::Manager;
         node.description.as_mut().unwrap().volumes = volumes.clone();
         let mut spec = ServiceSpec::default();
-        std::sync::Arc::make_mut(&mut spec.task).container.mounts = vec![Mount {
-            kind: MountKind::Volume,
-            source: "db".to_owned(),
-            ..Mount::default()
-        }];
+        std::sync::Arc::make_mut(&mut spec.task).container.mounts =
+            vec![Mount { kind: MountKind::Volume, source: "db".to_owned(), ..Mount::default() }];
         let service = Service::new(ServiceId::MAX, spec);
         let transaction = Transaction {
             now: Timestamp::default(),
@@ -211,19 +189,16 @@ mod tests {
     #[test]
     fn backup_of_a_newer_version_is_not_restored() {
         let (system, validity) = (System::host(), identity::NODE_VALIDITY_MIN);
-        for (level, expected) in [
-            (FEATURE_LEVEL, None),
-            (FEATURE_LEVEL + 1, Some("install a newer version")),
-        ] {
+        for (level, expected) in
+            [(FEATURE_LEVEL, None), (FEATURE_LEVEL + 1, Some("install a newer version"))]
+        {
             let spec = ClusterSpec::default();
             let initial = InitialState::generate(spec, Availability::Active, validity, &system);
             let mut cluster = initial.unwrap().cluster;
             cluster.feature_level = level;
             let mut state = State::default();
-            let transaction = Transaction {
-                now: system.now(),
-                actions: vec![Action::Create(cluster.into())],
-            };
+            let transaction =
+                Transaction { now: system.now(), actions: vec![Action::Create(cluster.into())] };
             state.apply(Version { index: 1 }, &transaction).unwrap();
             let encoded = codec::encode_snapshot(&state);
             let restored = RestoredState::new(encoded, "m1", &[], validity, System::host());

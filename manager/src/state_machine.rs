@@ -39,12 +39,7 @@ impl StoreStateMachine {
         decoded: Option<DecodedSnapshot>,
         events: EventLog,
     ) -> Self {
-        Self {
-            applied: Mutex::new(store.watch()),
-            store,
-            decoded: Mutex::new(decoded),
-            events,
-        }
+        Self { applied: Mutex::new(store.watch()), store, decoded: Mutex::new(decoded), events }
     }
 
     /// Records the events of the transaction that was just applied.
@@ -85,9 +80,7 @@ impl StateMachine for StoreStateMachine {
 
     fn snapshot_interval(&self) -> Option<u64> {
         let state = self.store.state();
-        state
-            .cluster()
-            .map(|cluster| cluster.spec.snapshot_interval)
+        state.cluster().map(|cluster| cluster.spec.snapshot_interval)
     }
 
     fn timeout_factor(&self) -> Option<u32> {
@@ -111,12 +104,7 @@ impl StateMachine for StoreStateMachine {
             self.events.skip();
         }
         self.store.replace(state);
-        drop(
-            self.applied
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .try_next(),
-        );
+        drop(self.applied.lock().unwrap_or_else(PoisonError::into_inner).try_next());
         Ok(())
     }
 }
@@ -148,10 +136,7 @@ mod tests {
         let machine = StoreStateMachine::new(Store::new());
         assert_eq!(machine.snapshot_interval(), None);
         let cluster = Cluster {
-            spec: ClusterSpec {
-                snapshot_interval: 77,
-                ..ClusterSpec::default()
-            },
+            spec: ClusterSpec { snapshot_interval: 77, ..ClusterSpec::default() },
             ..types::testing::cluster()
         };
 
@@ -159,18 +144,13 @@ mod tests {
             now: Timestamp::from_secs(1),
             actions: vec![Action::Create(cluster.into())],
         };
-        machine
-            .apply(1, &codec::encode_transaction(&transaction))
-            .unwrap();
+        machine.apply(1, &codec::encode_transaction(&transaction)).unwrap();
         assert_eq!(machine.snapshot_interval(), Some(77));
     }
 
     #[test]
     fn changes_and_snapshots_of_newer_versions_are_not_applied() {
-        let cluster = |feature_level| Cluster {
-            feature_level,
-            ..types::testing::cluster()
-        };
+        let cluster = |feature_level| Cluster { feature_level, ..types::testing::cluster() };
         let create = |cluster: Cluster| Transaction {
             now: Timestamp::from_secs(1),
             actions: vec![Action::Create(cluster.into())],
@@ -209,20 +189,12 @@ mod tests {
     fn decoded_state_replaces_only_its_own_snapshot() {
         let snapshot = |version: u64| {
             let mut state = State::default();
-            let transaction = Transaction {
-                now: Timestamp::from_secs(1),
-                actions: vec![],
-            };
-            state
-                .apply(Version { index: version }, &transaction)
-                .unwrap();
+            let transaction = Transaction { now: Timestamp::from_secs(1), actions: vec![] };
+            state.apply(Version { index: version }, &transaction).unwrap();
             state
         };
         for (index, expected) in [(7, 3), (8, 4)] {
-            let decoded = DecodedSnapshot {
-                index: 7,
-                state: snapshot(3),
-            };
+            let decoded = DecodedSnapshot { index: 7, state: snapshot(3) };
             let store = Store::new();
             let machine =
                 StoreStateMachine::with_snapshot(store.clone(), Some(decoded), EventLog::default());

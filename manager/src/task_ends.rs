@@ -30,8 +30,7 @@ impl TaskEnds {
                 }
                 Event::Resync => {
                     let state = store.state();
-                    self.lock()
-                        .retain(|(service, _), _| state.service(*service).is_some());
+                    self.lock().retain(|(service, _), _| state.service(*service).is_some());
                 }
             }
         }
@@ -71,10 +70,8 @@ mod tests {
             old.desired_state = desired;
             let mut new = old.clone();
             new.status.state = to;
-            let change = Change {
-                old: Some(Object::Task(old.into())),
-                new: Some(Object::Task(new.into())),
-            };
+            let change =
+                Change { old: Some(Object::Task(old.into())), new: Some(Object::Task(new.into())) };
             record(&mut ended, &change);
         };
         end(TaskState::Running, TaskState::Failed);
@@ -87,10 +84,7 @@ mod tests {
         let expected = [(of(TaskState::Complete), 1), (of(TaskState::Failed), 2)];
         assert_eq!(ended, expected.into());
 
-        let removed = Change {
-            old: Some(Object::Service(service.into())),
-            new: None,
-        };
+        let removed = Change { old: Some(Object::Service(service.into())), new: None };
         record(&mut ended, &removed);
         assert_eq!(ended, EndedTasks::new());
     }

@@ -42,10 +42,7 @@ pub struct ConvertError {
 impl ConvertError {
     /// Creates an error for a field.
     pub fn new(field: impl Into<String>, problem: impl Into<String>) -> Self {
-        Self {
-            field: field.into(),
-            problem: problem.into(),
-        }
+        Self { field: field.into(), problem: problem.into() }
     }
 
     /// The same error, in the field `name` of an outer message.

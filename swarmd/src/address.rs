@@ -73,9 +73,8 @@ fn join(addresses: &[IpAddr]) -> String {
 
 /// Names with which the bridges of container engines and virtual machines begin. Other machines
 /// cannot reach their addresses.
-const CONTAINER_BRIDGES: [&str; 9] = [
-    "docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr", "sw-",
-];
+const CONTAINER_BRIDGES: [&str; 9] =
+    ["docker", "podman", "cni", "nerdctl", "virbr", "lxcbr", "lxdbr", "incusbr", "sw-"];
 
 /// An interface and one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,10 +108,7 @@ pub fn advertise(
         }
         // It would become the data path address, which must be the source of packets.
         if data_path.is_empty() && is_foreign(address.ip(), machine) {
-            return Err(Error::Foreign {
-                address: address.ip(),
-                machine: suggested(machine),
-            });
+            return Err(Error::Foreign { address: address.ip(), machine: suggested(machine) });
         }
         return Ok(address);
     }
@@ -149,19 +145,14 @@ pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>
     if text.is_empty() {
         return Ok(Vec::new());
     }
-    let refused = |problem| Error::DataPath {
-        value: text.to_owned(),
-        problem,
-        machine: suggested(machine),
-    };
+    let refused =
+        |problem| Error::DataPath { value: text.to_owned(), problem, machine: suggested(machine) };
     if machine.iter().any(|entry| entry.interface == text) {
         let own = machine.iter().filter(|entry| entry.interface == text);
         let own: Vec<_> = own.cloned().collect();
         let found = one_of_each(usable(&own));
         if found.is_empty() {
-            return Err(refused(
-                "the interface has no address that other nodes can reach",
-            ));
+            return Err(refused("the interface has no address that other nodes can reach"));
         }
         return Ok(found);
     }
@@ -173,9 +164,7 @@ pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>
         return Err(Error::DataPathPort(text.to_owned()));
     }
     let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() else {
-        return Err(refused(
-            "it is neither an IP address nor an interface of this machine",
-        ));
+        return Err(refused("it is neither an IP address nor an interface of this machine"));
     };
     if address.is_unspecified() || address.is_multicast() || is_link_local(&address) {
         return Err(refused("other nodes cannot reach it"));
@@ -248,32 +237,19 @@ fn parse(
     if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, port));
     }
-    let malformed = || Error::Malformed {
-        field,
-        value: text.to_owned(),
-    };
+    let malformed = || Error::Malformed { field, value: text.to_owned() };
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => (name, port.parse().map_err(|_| malformed())?),
         None => (text, port),
     };
-    let of_interface: Vec<IpAddr> = machine
-        .iter()
-        .filter(|entry| entry.interface == name)
-        .map(|entry| entry.address)
-        .collect();
+    let of_interface: Vec<IpAddr> =
+        machine.iter().filter(|entry| entry.interface == name).map(|entry| entry.address).collect();
     if of_interface.is_empty() {
         let known = machine.iter().any(|entry| entry.interface == name);
         let value = text.to_owned();
-        return Err(if known {
-            Error::NoAddress { field, value }
-        } else {
-            malformed()
-        });
+        return Err(if known { Error::NoAddress { field, value } } else { malformed() });
     }
-    let first = of_interface
-        .iter()
-        .find(|ip| ip.is_ipv4())
-        .unwrap_or(&of_interface[0]);
+    let first = of_interface.iter().find(|ip| ip.is_ipv4()).unwrap_or(&of_interface[0]);
     Ok(SocketAddr::new(*first, port))
 }
 
@@ -310,11 +286,7 @@ mod tests {
 
     #[test]
     fn listening() {
-        let machine = machine(&[
-            ("lo", "127.0.0.1"),
-            ("eth0", "10.0.0.5"),
-            ("eth0", "fd00::5"),
-        ]);
+        let machine = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fd00::5")]);
         let table = [
             ("", "0.0.0.0:2377"),
             ("10.0.0.5", "10.0.0.5:2377"),
@@ -328,10 +300,7 @@ mod tests {
             assert_eq!(listen(text, &machine), Ok(at(expected)), "{text}");
         }
         for text in ["nowhere", "eth0:x", "10.0.0.5:99999", "1.2.3"] {
-            assert!(
-                matches!(listen(text, &machine), Err(Error::Malformed { .. })),
-                "{text}"
-            );
+            assert!(matches!(listen(text, &machine), Err(Error::Malformed { .. })), "{text}");
         }
     }
 
@@ -339,16 +308,8 @@ mod tests {
     fn advertising() {
         let advertise = |text, listen, machine: &[_]| advertise(text, listen, &[], machine);
         let any = at("0.0.0.0:2377");
-        let one = machine(&[
-            ("lo", "127.0.0.1"),
-            ("eth0", "10.0.0.5"),
-            ("eth0", "fe80::1"),
-        ]);
-        let two = machine(&[
-            ("eth0", "10.0.0.5"),
-            ("sw-b2f1", "172.17.0.1"),
-            ("eth1", "10.1.0.5"),
-        ]);
+        let one = machine(&[("lo", "127.0.0.1"), ("eth0", "10.0.0.5"), ("eth0", "fe80::1")]);
+        let two = machine(&[("eth0", "10.0.0.5"), ("sw-b2f1", "172.17.0.1"), ("eth1", "10.1.0.5")]);
         let six = machine(&[("eth0", "fd00::5"), ("eth0", "fe80::1")]);
         let docker = machine(&[
             ("br-lan", "10.0.0.5"),
@@ -364,10 +325,7 @@ mod tests {
         assert_eq!(advertise("127.0.0.2:5", any, &two), Ok(at("127.0.0.2:5")));
         assert!(matches!(advertise("", any, &two), Err(Error::Ambiguous(a)) if a.len() == 2));
         assert!(matches!(advertise("", any, &[]), Err(Error::Ambiguous(a)) if a.is_empty()));
-        assert!(matches!(
-            advertise("0.0.0.0", any, &one),
-            Err(Error::Unspecified(_))
-        ));
+        assert!(matches!(advertise("0.0.0.0", any, &one), Err(Error::Unspecified(_))));
         let foreign = advertise("10.0.0.77", any, &two).unwrap_err();
         assert_eq!(
             foreign.to_string(),
@@ -432,10 +390,7 @@ mod tests {
     fn remote_addresses_are_validated() {
         assert_eq!(remote("10.0.0.1"), Ok(at("10.0.0.1:2377")));
         assert_eq!(remote("10.0.0.1:5"), Ok(at("10.0.0.1:5")));
-        assert!(matches!(
-            remote("host.example"),
-            Err(Error::Malformed { .. })
-        ));
+        assert!(matches!(remote("host.example"), Err(Error::Malformed { .. })));
         assert!(matches!(remote("0.0.0.0:1"), Err(Error::Unspecified(_))));
     }
 }

@@ -84,30 +84,10 @@ mod tests {
     fn other_addresses_are_kept() {
         let data = ("eth1", "10.1.0.5");
         for (advertised, interface, addresses, reason) in [
-            (
-                "10.0.0.5:2377",
-                "eth0",
-                &[data, ("eth0", "10.0.0.5")][..],
-                "unchanged",
-            ),
-            (
-                "10.0.0.5:2377",
-                "eth0",
-                &[data],
-                "the interface has no address at the moment",
-            ),
-            (
-                "10.0.0.5:2377",
-                "eth0",
-                &[data, ("eth0", "fe80::1")],
-                "link-local only",
-            ),
-            (
-                "192.0.2.1:2377",
-                "",
-                &[data, ("eth0", "10.0.0.5")],
-                "behind NAT",
-            ),
+            ("10.0.0.5:2377", "eth0", &[data, ("eth0", "10.0.0.5")][..], "unchanged"),
+            ("10.0.0.5:2377", "eth0", &[data], "the interface has no address at the moment"),
+            ("10.0.0.5:2377", "eth0", &[data, ("eth0", "fe80::1")], "link-local only"),
+            ("192.0.2.1:2377", "", &[data, ("eth0", "10.0.0.5")], "behind NAT"),
         ] {
             let before = settings(advertised, interface);
             assert_eq!(follow(&before, &machine(addresses)), None, "{reason}");

@@ -43,11 +43,7 @@ mod tests {
         let used: [IpNet; 2] = ["10.0.0.0/24", "fd00::/64"].map(|it| it.parse().unwrap());
         for (base, size, expected) in [
             ("10.1.0.0/16", 24, None),
-            (
-                "10.0.0.0/8",
-                24,
-                Some("overlaps with 10.0.0.0/24, which node n1 uses"),
-            ),
+            ("10.0.0.0/8", 24, Some("overlaps with 10.0.0.0/24, which node n1 uses")),
             ("10.0.0.64/26", 28, Some("10.0.0.64/26 overlaps")),
             ("fd00::/48", 64, Some("overlaps with fd00::/64")),
         ] {

@@ -55,10 +55,9 @@ impl Addresses {
         };
         let advertise = match is_given(&self.advertise) {
             true => address::advertise(&self.advertise, listen, &data_path, &machine)?,
-            false => current(
-                &old.advertise_addr,
-                address::advertise("", listen, &data_path, &machine),
-            )?,
+            false => {
+                current(&old.advertise_addr, address::advertise("", listen, &data_path, &machine))?
+            }
         };
         Ok(Settings {
             managers: vec![advertise.to_string()],
@@ -88,11 +87,7 @@ pub(crate) fn settings(
         advertise_addr: advertise.to_string(),
         managers: vec![],
         advertise_interface: interface_of(advertise.ip()),
-        data_path_interface: data_path
-            .first()
-            .copied()
-            .map(interface_of)
-            .unwrap_or_default(),
+        data_path_interface: data_path.first().copied().map(interface_of).unwrap_or_default(),
         data_path,
         machine: MachineIdentity::read(),
         recovered_at: 0,
@@ -110,10 +105,7 @@ pub(crate) fn data_path(settings: &Settings) -> Vec<IpAddr> {
         Vec::new()
     });
     let advertised = settings.advertise_addr.parse::<SocketAddr>();
-    advertised.map_or_else(
-        |_| Vec::new(),
-        |address| address::data_path_of(address.ip(), &machine),
-    )
+    advertised.map_or_else(|_| Vec::new(), |address| address::data_path_of(address.ip(), &machine))
 }
 
 /// TCP port of a node while it is a manager.
@@ -136,19 +128,12 @@ pub(crate) async fn resolve(text: &str) -> Result<SocketAddr, Error> {
         },
         None => (text, address::PORT_DEFAULT),
     };
-    let failed = |source| Error::Lookup {
-        host: host.to_owned(),
-        source,
-    };
-    let found: Vec<SocketAddr> = tokio::net::lookup_host((host, port))
-        .await
-        .map_err(failed)?
-        .collect();
+    let failed = |source| Error::Lookup { host: host.to_owned(), source };
+    let found: Vec<SocketAddr> =
+        tokio::net::lookup_host((host, port)).await.map_err(failed)?.collect();
     // Nodes prefer IPv4 for their own addresses, too.
     let first = found.iter().find(|one| one.is_ipv4()).or(found.first());
-    first
-        .copied()
-        .ok_or_else(|| failed(std::io::ErrorKind::NotFound.into()))
+    first.copied().ok_or_else(|| failed(std::io::ErrorKind::NotFound.into()))
 }
 
 /// Determines the advertise address of a joining node: the given one, else the source address of
@@ -171,12 +156,8 @@ pub(crate) fn advertise_towards(
 
 /// Binds the listener of a manager.
 pub(crate) async fn listen(addr: &str) -> Result<TcpListener, Error> {
-    let refused = |source| Error::Listen {
-        addr: addr.to_owned(),
-        source,
-    };
-    let address: SocketAddr = addr
-        .parse()
-        .map_err(|_| refused(std::io::ErrorKind::InvalidInput.into()))?;
+    let refused = |source| Error::Listen { addr: addr.to_owned(), source };
+    let address: SocketAddr =
+        addr.parse().map_err(|_| refused(std::io::ErrorKind::InvalidInput.into()))?;
     TcpListener::bind(address).await.map_err(refused)
 }

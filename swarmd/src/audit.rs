@@ -45,10 +45,7 @@ struct Recent {
 
 impl Audit {
     pub(crate) fn new(control: &ControlProxy, journal: &Journal) -> Self {
-        let recent = Recent {
-            since: Instant::now(),
-            count: 0,
-        };
+        let recent = Recent { since: Instant::now(), count: 0 };
         Self {
             control: control.clone(),
             journal: journal.clone(),
@@ -66,12 +63,7 @@ impl Audit {
             CallerIdentity::Local(user) => format!("user {}", user.uid),
             _ => "unknown".to_owned(),
         };
-        Author {
-            user,
-            origin: hostname(),
-            request: request.to_owned(),
-            ..Author::default()
-        }
+        Author { user, origin: hostname(), request: request.to_owned(), ..Author::default() }
     }
 
     /// Records an authorized request before it has any effect.
@@ -83,11 +75,7 @@ impl Audit {
             .with("subject", shortened(object.subject))
             .by(&self.author(origin, request));
         self.journal.report(event.clone());
-        Record {
-            audit: self.clone(),
-            event,
-            cluster: self.control.cluster_id(),
-        }
+        Record { audit: self.clone(), event, cluster: self.control.cluster_id() }
     }
 
     /// Records that a request about an object was refused.
@@ -98,11 +86,7 @@ impl Audit {
         let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "");
         let event = event.with("name", shortened(object.to_owned()));
         let event = event.with("error", shortened(reason.to_owned()));
-        let others = if others > 0 {
-            others.to_string()
-        } else {
-            String::new()
-        };
+        let others = if others > 0 { others.to_string() } else { String::new() };
         self.journal.report(event.by(author).with("others", others));
     }
 
@@ -132,11 +116,7 @@ impl Audit {
                 let author = audit.author(refused.origin, request);
                 let header = |key| refused.headers.get(key)?.to_str().ok();
                 let object = header(CONTAINER_KEY).or_else(|| header(NODE_KEY));
-                audit.refuse(
-                    &author,
-                    object.unwrap_or_default(),
-                    &refused.denial.to_string(),
-                );
+                audit.refuse(&author, object.unwrap_or_default(), &refused.denial.to_string());
             }
         })
     }
@@ -151,11 +131,7 @@ impl Record {
             journal.report(self.event.clone());
         }
         if let Some(error) = error {
-            let event = Event {
-                time: Timestamp::now(),
-                action: "fail".to_owned(),
-                ..self.event
-            };
+            let event = Event { time: Timestamp::now(), action: "fail".to_owned(), ..self.event };
             journal.report(event.with("error", shortened(error.to_owned())));
         }
     }

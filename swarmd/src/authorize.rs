@@ -17,12 +17,8 @@ const NODES: &[Caller] = &[Caller::Worker, Caller::Manager];
 /// Read access. Responses contain no secrets, and readers do not receive join tokens.
 const LOOK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
 /// Read access, and managers that forward requests to the leader.
-const LOOK_OR_FORWARDED: &[Caller] = &[
-    Caller::Local,
-    Caller::Operator,
-    Caller::Reader,
-    Caller::Manager,
-];
+const LOOK_OR_FORWARDED: &[Caller] =
+    &[Caller::Local, Caller::Operator, Caller::Reader, Caller::Manager];
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
 /// Write access, and managers that forward requests to the leader.
 const CHANGE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
@@ -123,10 +119,7 @@ pub const RULES: &[Rule] = &[
     ("/swarm.control.v1.Control/ConnectNetwork", CHANGE),
     ("/swarm.control.v1.Control/DisconnectNetwork", CHANGE),
     // The check repairs networks and causes load on every node.
-    (
-        "/swarm.control.v1.Control/VerifyNetworks",
-        CHANGE_OR_FORWARDED,
-    ),
+    ("/swarm.control.v1.Control/VerifyNetworks", CHANGE_OR_FORWARDED),
     ("/swarm.events.v1.Events/Watch", LOOK),
     // Contains the users, addresses and commands of others.
     ("/swarm.events.v1.Events/WatchAudit", CHANGE),
@@ -143,43 +136,16 @@ pub const RULES: &[Rule] = &[
     ("/swarm.daemon.v1.Daemon/Restore", LOCAL),
     // Managers send them to the node of the container, where each needs a permission of the leader.
     ("/swarm.containers.v1.Containers/Exec", CHANGE_OR_FORWARDED),
-    (
-        "/swarm.containers.v1.Containers/Attach",
-        CHANGE_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/Forward",
-        CHANGE_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/GetFile",
-        CHANGE_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/ReadFiles",
-        CHANGE_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/WriteFiles",
-        CHANGE_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/ListChanges",
-        LOOK_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/WatchStatistics",
-        LOOK_OR_FORWARDED,
-    ),
-    (
-        "/swarm.containers.v1.Containers/ListProcesses",
-        LOOK_OR_FORWARDED,
-    ),
+    ("/swarm.containers.v1.Containers/Attach", CHANGE_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/Forward", CHANGE_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/GetFile", CHANGE_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/ReadFiles", CHANGE_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/WriteFiles", CHANGE_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/ListChanges", LOOK_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/WatchStatistics", LOOK_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/ListProcesses", LOOK_OR_FORWARDED),
     ("/swarm.containers.v1.Containers/Inspect", LOOK_OR_FORWARDED),
-    (
-        "/swarm.containers.v1.Containers/ReadLogs",
-        LOOK_OR_FORWARDED,
-    ),
+    ("/swarm.containers.v1.Containers/ReadLogs", LOOK_OR_FORWARDED),
     ("/swarm.containers.v1.Containers/Wait", LOOK_OR_FORWARDED),
     ("/swarm.containers.v1.Containers/Stop", CHANGE_OR_FORWARDED),
     ("/swarm.containers.v1.Containers/Kill", CHANGE_OR_FORWARDED),
@@ -286,9 +252,7 @@ pub fn rendered() -> String {
         let name = path.rsplit('.').next().unwrap_or(path);
         let (service, rpc) = name.split_once('/').unwrap_or((name, ""));
         let rpc = format!("`{rpc}`");
-        let row = rows
-            .iter_mut()
-            .find(|row| (row.0, row.1) == (service, callers));
+        let row = rows.iter_mut().find(|row| (row.0, row.1) == (service, callers));
         match row {
             Some((_, _, rpcs)) => rpcs.push(rpc),
             None => rows.push((service, callers, vec![rpc])),

@@ -90,14 +90,8 @@ async fn join_once(
     token: &JoinToken,
     availability: Availability,
 ) -> Result<Issued, Error> {
-    let unreachable = |source| Error::Unreachable {
-        addr: addr.to_owned(),
-        source,
-    };
-    let refused = |status| Error::Refused {
-        addr: addr.to_owned(),
-        status,
-    };
+    let unreachable = |source| Error::Unreachable { addr: addr.to_owned(), source };
+    let refused = |status| Error::Refused { addr: addr.to_owned(), status };
     let stranger = bootstrap_channel(addr).await.map_err(unreachable)?;
     let bundle = CaClient::new(stranger)
         .get_root_certificate(GetRootCertificateRequest {})
@@ -107,9 +101,7 @@ async fn join_once(
         .bundle_pem;
     // This comparison is the only proof that the root CA is authentic.
     if !token.matches_bundle(bundle.as_bytes()) {
-        return Err(Error::RootMismatch {
-            addr: addr.to_owned(),
-        });
+        return Err(Error::RootMismatch { addr: addr.to_owned() });
     }
     let roots = RootBundle::from_pem(bundle)?;
     let pinned = pinned_channel(addr, &roots).await.map_err(unreachable)?;
@@ -119,11 +111,8 @@ async fn join_once(
         token: token.reveal().to_string(),
         availability: objects::Availability::from(availability).into(),
     };
-    let issued = CaClient::new(pinned)
-        .issue_node_certificate(request)
-        .await
-        .map_err(refused)?
-        .into_inner();
+    let issued =
+        CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused)?.into_inner();
     Ok(Issued {
         identity: Identity::new(key, &issued.chain_pem, roots)?,
         managers: issued.managers,
@@ -192,12 +181,7 @@ async fn within(
     tried: impl Future<Output = Result<Issued, Error>>,
 ) -> Result<Issued, Error> {
     let timeout = tokio::time::timeout(limit, tried).await;
-    timeout.unwrap_or_else(|_| {
-        Err(Error::Timeout {
-            addr: addr.to_owned(),
-            after: limit,
-        })
-    })
+    timeout.unwrap_or_else(|_| Err(Error::Timeout { addr: addr.to_owned(), after: limit }))
 }
 
 /// Whether one side rejected the other's certificate.
@@ -205,35 +189,27 @@ fn is_rejected(error: &Error) -> bool {
     match error {
         // The rejection of our certificate only appears with the first request.
         Error::Refused { status, .. } => {
-            matches!(
-                status.code(),
-                Code::Unauthenticated | Code::PermissionDenied
-            ) || transport::tls::refusal(status).is_some()
+            matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+                || transport::tls::refusal(status).is_some()
         }
         error => transport::tls::refusal(error).is_some(),
     }
 }
 
 async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
-    let channel = tls
-        .connect(addr, ExpectRole::Manager, &DialOptions::default())
-        .await?;
+    let channel = tls.connect(addr, ExpectRole::Manager, &DialOptions::default()).await?;
     let key = PrivateKey::generate()?;
     let request = IssueNodeCertificateRequest {
         csr_pem: key.csr_pem()?,
         token: String::new(),
         availability: 0,
     };
-    let IssueNodeCertificateResponse {
-        chain_pem,
-        bundle_pem,
-        managers,
-        ..
-    } = CaClient::new(channel)
-        .issue_node_certificate(request)
-        .await
-        .map_err(refused(addr))?
-        .into_inner();
+    let IssueNodeCertificateResponse { chain_pem, bundle_pem, managers, .. } =
+        CaClient::new(channel)
+            .issue_node_certificate(request)
+            .await
+            .map_err(refused(addr))?
+            .into_inner();
     // The connection is authenticated, so the root CAs are authentic.
     let identity = Identity::new(key, &chain_pem, RootBundle::from_pem(bundle_pem)?)?;
     Ok(Issued { identity, managers })
@@ -242,10 +218,7 @@ async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
 /// Authenticates with the key only: verifies the chain from the trusted root CAs to the current
 /// one, then requests a certificate for the known key.
 async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
-    let unreachable = |source| Error::Unreachable {
-        addr: addr.to_owned(),
-        source,
-    };
+    let unreachable = |source| Error::Unreachable { addr: addr.to_owned(), source };
     let stranger = bootstrap_channel(addr).await.map_err(unreachable)?;
     let shown = CaClient::new(stranger)
         .get_root_certificate(GetRootCertificateRequest {})
@@ -254,15 +227,8 @@ async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
         .into_inner();
     // The signatures of trusted root CAs are the only proof that the new one is authentic.
     let roots = RootBundle::from_pem(shown.bundle_pem)
-        .and_then(|root| {
-            identity
-                .roots()
-                .follow(&shown.lineage, root, Timestamp::now())
-        })
-        .map_err(|source| Error::Lineage {
-            addr: addr.to_owned(),
-            source,
-        })?;
+        .and_then(|root| identity.roots().follow(&shown.lineage, root, Timestamp::now()))
+        .map_err(|source| Error::Lineage { addr: addr.to_owned(), source })?;
     let pinned = pinned_channel(addr, &roots).await.map_err(unreachable)?;
     let request = ReissueNodeCertificateRequest {
         node_id: identity.node_id().to_string(),
@@ -287,10 +253,7 @@ pub(crate) async fn reissue_self(identity: &Identity, signer: &Signer) -> Result
     let issued = signer.reissue_own(identity.node_id(), &csr_pem).await;
     let issued = issued.map_err(refused("this manager"))?;
     let roots = RootBundle::from_pem(issued.bundle_pem)?;
-    Ok(Issued {
-        identity: identity.with_certificate(&issued.chain_pem, roots)?,
-        managers: vec![],
-    })
+    Ok(Issued { identity: identity.with_certificate(&issued.chain_pem, roots)?, managers: vec![] })
 }
 
 fn refused(addr: &str) -> impl FnOnce(Status) -> Error {
@@ -336,9 +299,7 @@ mod tests {
     async fn join_is_repeated_during_an_election() {
         let mut without_leader = Status::unavailable("the swarm does not have a leader");
         let value = "true".parse().unwrap();
-        without_leader
-            .metadata_mut()
-            .insert("swarm-no-leader", value);
+        without_leader.metadata_mut().insert("swarm-no-leader", value);
         let unconfirmed = Status::unavailable("the change may still be applied");
         for (status, expected) in [(without_leader, 2), (unconfirmed, 1)] {
             let mut attempts = 0;

@@ -52,11 +52,7 @@ impl ConfigFile {
         let driver = settings.get("log-driver").and_then(Value::as_str);
         if let Some(given) = given_value(command, given, "--log-driver")
             && given != driver.filter(|it| !it.is_empty()).unwrap_or("json-file")
-            && file
-                .options
-                .extract_if(.., |it| it.starts_with("--log-opt="))
-                .count()
-                > 0
+            && file.options.extract_if(.., |it| it.starts_with("--log-opt=")).count() > 0
         {
             file.ignore("log-opts", "--log-driver selects another driver");
         }
@@ -75,11 +71,7 @@ impl ConfigFile {
     pub fn warnings(&self, path: &Path) -> Vec<Finding> {
         let warning = |Ignored { key, reason, .. }: &Ignored| {
             let problem = format!("{key:?} in {} has no effect: {reason}", path.display());
-            Finding::warning(
-                "settings",
-                problem,
-                "correct or remove it, and restart swarmd",
-            )
+            Finding::warning("settings", problem, "correct or remove it, and restart swarmd")
         };
         let missed = self.ignored.iter().filter(|it| !it.is_harmless);
         missed.map(warning).collect()
@@ -124,9 +116,7 @@ impl ConfigFile {
         }
         // Earlier versions have ignored this key, and started with any value.
         if key == "ip"
-            && value
-                .as_str()
-                .is_none_or(|text| text.parse::<std::net::IpAddr>().is_err())
+            && value.as_str().is_none_or(|text| text.parse::<std::net::IpAddr>().is_err())
         {
             self.ignore(key, &format!("{value} is not an IP address"));
             return Ok(());
@@ -142,19 +132,13 @@ impl ConfigFile {
             Some(value) => Ok(format!("{option}={}", translate(key, value)?)),
             None => Ok::<_, String>(option.to_owned()),
         };
-        let words = values
-            .into_iter()
-            .map(word)
-            .collect::<Result<Vec<_>, _>>()?;
+        let words = values.into_iter().map(word).collect::<Result<Vec<_>, _>>()?;
         let line = std::iter::once("swarmd").chain(words.iter().map(String::as_str));
-        command
-            .clone()
-            .try_get_matches_from(line)
-            .map_err(|error| {
-                let text = error.to_string();
-                let first = text.lines().next().unwrap_or_default();
-                first.trim_start_matches("error: ").to_owned()
-            })?;
+        command.clone().try_get_matches_from(line).map_err(|error| {
+            let text = error.to_string();
+            let first = text.lines().next().unwrap_or_default();
+            first.trim_start_matches("error: ").to_owned()
+        })?;
         self.options.extend(words);
         Ok(())
     }
@@ -219,9 +203,7 @@ fn translate(key: &str, value: String) -> Result<String, String> {
         ("log-level", "fatal" | "panic") => Ok("error".to_owned()),
         ("log-level", "warning") => Ok("warn".to_owned()),
         ("log-level", "trace" | "debug" | "info" | "warn" | "error") => Ok(value),
-        ("log-level", _) => Err(format!(
-            "{value:?} is not debug, info, warn, error or fatal"
-        )),
+        ("log-level", _) => Err(format!("{value:?} is not debug, info, warn, error or fatal")),
         ("data-root", _) if !value.starts_with('/') => {
             Err(format!("{value:?} is not an absolute path"))
         }
@@ -241,23 +223,15 @@ fn translate(key: &str, value: String) -> Result<String, String> {
 /// The IDs for Docker's `USER[:GROUP]`. Docker creates the user `dockremap` itself for `default`.
 fn range_of_user(ranges: &str, owner: &str) -> Option<String> {
     let user = owner.split(':').next()?;
-    let own = ranges
-        .lines()
-        .find_map(|line| line.trim().strip_prefix(user)?.strip_prefix(':'));
-    own.or((user == "dockremap").then_some("default"))
-        .map(str::to_owned)
+    let own = ranges.lines().find_map(|line| line.trim().strip_prefix(user)?.strip_prefix(':'));
+    own.or((user == "dockremap").then_some("default")).map(str::to_owned)
 }
 
 /// The first value of an option on the command line or in the environment.
 fn given_value(command: &Command, given: &ArgMatches, option: &str) -> Option<String> {
     let mut arguments = command.get_arguments();
-    let id = arguments
-        .find(|it| it.get_long() == option.strip_prefix("--"))?
-        .get_id()
-        .as_str();
-    given
-        .value_source(id)
-        .filter(|source| *source != ValueSource::DefaultValue)?;
+    let id = arguments.find(|it| it.get_long() == option.strip_prefix("--"))?.get_id().as_str();
+    given.value_source(id).filter(|source| *source != ValueSource::DefaultValue)?;
     Some(given.get_raw(id)?.next()?.to_string_lossy().into_owned())
 }
 

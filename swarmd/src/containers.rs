@@ -44,15 +44,8 @@ pub(crate) trait Respond: Clone + Send + Sync + 'static {
 }
 
 /// The gRPC services whose requests can go to another node.
-const SERVICES: [&str; 7] = [
-    CONTAINERS,
-    BUILDS,
-    IMAGES,
-    VOLUMES,
-    LOCAL_CONTAINERS,
-    LOCAL_NETWORKS,
-    PLUGINS,
-];
+const SERVICES: [&str; 7] =
+    [CONTAINERS, BUILDS, IMAGES, VOLUMES, LOCAL_CONTAINERS, LOCAL_NETWORKS, PLUGINS];
 
 /// Adds all [`SERVICES`] to `routes`.
 pub(crate) fn add_services<R: Respond>(routes: Routes, inner: &R) -> Routes {

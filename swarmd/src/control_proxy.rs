@@ -42,11 +42,7 @@ impl ControlProxy {
     /// Creates a proxy that rejects requests, unless `status` announces a manager that still
     /// starts.
     pub(crate) fn new(status: watch::Receiver<LocalNodeStatus>) -> Self {
-        Self {
-            current: Arc::default(),
-            api: Arc::default(),
-            status,
-        }
+        Self { current: Arc::default(), api: Arc::default(), status }
     }
 
     /// Forwards requests to `api`.
@@ -80,8 +76,7 @@ impl ControlProxy {
     /// Like [`Self::current`], but waits for the manager if it is starting.
     pub(crate) async fn started(&self) -> Result<ControlApi, Status> {
         self.routes().await?;
-        self.current()
-            .ok_or_else(|| no_manager(&self.status.borrow()))
+        self.current().ok_or_else(|| no_manager(&self.status.borrow()))
     }
 
     /// Like [`Self::started`], and waits until its state is up to date if there is a quorum.

@@ -38,11 +38,7 @@ fn raft(manager: &ManagerStatus) -> Value {
             let status = node.manager_status.as_ref();
             status.is_some_and(|status| status.raft_id == id)
         };
-        manager
-            .state
-            .nodes()
-            .find(is_member)
-            .map(|node| node.hostname())
+        manager.state.nodes().find(is_member).map(|node| node.hostname())
     };
     let member = |it: &Member| {
         json!({
@@ -113,16 +109,8 @@ fn store(state: &State) -> Value {
 }
 
 fn addresses(state: &State, network: &Network) -> Value {
-    let subnets: Vec<String> = network
-        .subnets
-        .iter()
-        .map(|it| it.subnet.to_string())
-        .collect();
-    let free = network
-        .subnets
-        .iter()
-        .map(|subnet| state.allocations().free(network, subnet))
-        .min();
+    let subnets: Vec<String> = network.subnets.iter().map(|it| it.subnet.to_string()).collect();
+    let free = network.subnets.iter().map(|subnet| state.allocations().free(network, subnet)).min();
     json!({
         "Network": network.spec.name,
         "Driver": network.spec.driver.to_string(),

@@ -27,10 +27,7 @@ pub(crate) struct RaftDialer(pub(crate) Tls);
 #[boxed::future]
 impl manager::raft::Dialer for RaftDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
-        Ok(self
-            .0
-            .connect(addr, ExpectRole::Manager, &DialOptions::default())
-            .await?)
+        Ok(self.0.connect(addr, ExpectRole::Manager, &DialOptions::default()).await?)
     }
 
     /// A connection can outlive its certificate, but is rejected then.
@@ -65,11 +62,7 @@ impl AgentDialer {
         settings: &Settings,
         rejected: watch::Sender<Option<Rejection>>,
     ) -> Self {
-        Self {
-            tls,
-            settings: settings.clone(),
-            rejected,
-        }
+        Self { tls, settings: settings.clone(), rejected }
     }
 
     fn report_rejection(&self, error: &(dyn std::error::Error + 'static)) {
@@ -112,9 +105,7 @@ impl worker::ManagerDialer for AgentDialer {
 /// The address at which this node reaches the manager that advertises `addr`.
 pub(crate) fn reachable_addr(addr: &str, tls: &Tls, settings: &Settings) -> String {
     // A worker can advertise the same public address as a manager.
-    let is_manager = tls
-        .identity()
-        .is_some_and(|own| own.role() == NodeRole::Manager);
+    let is_manager = tls.identity().is_some_and(|own| own.role() == NodeRole::Manager);
     if !is_manager || addr != settings.advertise_addr {
         return addr.to_owned();
     }
@@ -145,10 +136,8 @@ mod tests {
 
     #[test]
     fn manager_behind_a_forwarded_port_dials_its_listener() {
-        let machine = [InterfaceAddress {
-            interface: "eth0".to_owned(),
-            address: [10, 0, 0, 2].into(),
-        }];
+        let machine =
+            [InterfaceAddress { interface: "eth0".to_owned(), address: [10, 0, 0, 2].into() }];
         for (advertised, listen, expected) in [
             ("192.0.2.1:2377", "0.0.0.0:2377", Some("127.0.0.1:2377")),
             ("10.0.0.2:2377", "0.0.0.0:2377", None),

@@ -107,12 +107,7 @@ impl Daemon for DockerDaemon {
     }
 
     fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult {
-        let record = self
-            .0
-            .environment
-            .events
-            .audit
-            .permit(origin, operation, object);
+        let record = self.0.environment.events.audit.permit(origin, operation, object);
         Box::new(|error| record.finish(error))
     }
 
@@ -133,10 +128,7 @@ impl Daemon for DockerDaemon {
             availability: request.availability,
             spec: request.spec,
         };
-        let made = self
-            .0
-            .complete(async move { membership.init(init).await })
-            .await;
+        let made = self.0.complete(async move { membership.init(init).await }).await;
         made.map(|made| made.node_id).map_err(refused)
     }
 
@@ -151,17 +143,13 @@ impl Daemon for DockerDaemon {
             data_path_addr: request.data_path_addr,
             availability: request.availability,
         };
-        let joined = self
-            .0
-            .complete(async move { membership.join(join, &canceled).await });
+        let joined = self.0.complete(async move { membership.join(join, &canceled).await });
         joined.await.map(drop).map_err(refused)
     }
 
     async fn leave(&self, force: bool) -> Result<(), ApiError> {
         let membership = self.0.clone();
-        let left = self
-            .0
-            .complete(async move { membership.leave(force).await });
+        let left = self.0.complete(async move { membership.leave(force).await });
         left.await.map_err(refused)
     }
 

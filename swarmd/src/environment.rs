@@ -112,7 +112,5 @@ impl Environment {
 pub(crate) async fn blocking(
     work: impl FnOnce() -> Result<(), Error> + Send + 'static,
 ) -> Result<(), Error> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|_| Error::Stopping)?
+    tokio::task::spawn_blocking(work).await.map_err(|_| Error::Stopping)?
 }

@@ -97,10 +97,7 @@ pub enum Error {
     },
     /// A request field is invalid.
     #[error("{field}: {problem}")]
-    Field {
-        field: &'static str,
-        problem: String,
-    },
+    Field { field: &'static str, problem: String },
     /// A cluster setting is invalid.
     #[error(transparent)]
     Spec(#[from] manager::control_api::Invalid),

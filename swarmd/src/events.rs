@@ -36,21 +36,13 @@ impl EventSource {
             Ok(())
         });
         let journal = outgoing.journal();
-        Self {
-            control: control.clone(),
-            audit: Audit::new(control, &journal),
-            journal,
-            outgoing,
-        }
+        Self { control: control.clone(), audit: Audit::new(control, &journal), journal, outgoing }
     }
 
     /// The events that match a query and that the caller may see, in order.
     async fn watch(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
         match self.control.api().await {
-            Ok(api) => api
-                .as_caller(caller)
-                .watch_events(query)
-                .map_err(api_grpc::status::of),
+            Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
             // The events of this machine would pass for those of the cluster.
             Err(unavailable) if self.control.is_manager() => Err(unavailable),
             Err(_) => {
@@ -75,9 +67,7 @@ impl EventSource {
         let caller = authorize::caller(&request)?;
         let query = query(request.into_inner(), with_audit)?;
         let events = self.watch(caller, query).await?;
-        Ok(Response::new(
-            events.map(|batch| Ok(response(&batch))).boxed(),
-        ))
+        Ok(Response::new(events.map(|batch| Ok(response(&batch))).boxed()))
     }
 }
 
@@ -125,8 +115,6 @@ fn response(batch: &Batch) -> wire::WatchResponse {
     let events = batch.events.iter();
     wire::WatchResponse {
         missed: batch.missed,
-        events: events
-            .map(|event| event.encoded(encode_event).to_vec())
-            .collect(),
+        events: events.map(|event| event.encoded(encode_event).to_vec()).collect(),
     }
 }

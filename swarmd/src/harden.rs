@@ -51,10 +51,7 @@ pub fn harden() -> Vec<String> {
     // Files without an explicit mode are private to the daemon.
     umask(Mode::from_raw_mode(0o077));
     note("disable core dumps", forbid_core_dumps());
-    note(
-        "hide memory from other users",
-        set_dumpable_behavior(DumpableBehavior::NotDumpable),
-    );
+    note("hide memory from other users", set_dumpable_behavior(DumpableBehavior::NotDumpable));
     note("raise the open file limit", raise_open_files());
     note("lower the OOM score", lower_oom_score());
     note("drop capabilities", drop_capabilities());
@@ -64,16 +61,10 @@ pub fn harden() -> Vec<String> {
 /// Every connection, container and network takes descriptors. Containers have limits of their own.
 fn raise_open_files() -> rustix::io::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let limit = Rlimit {
-        current: maximum,
-        maximum,
-    };
+    let limit = Rlimit { current: maximum, maximum };
     setrlimit(Resource::Nofile, limit)?;
     // With several threads, each growth of the kernel's table of descriptors stops them for up to 100 ms.
-    drop(rustix::io::fcntl_dupfd_cloexec(
-        std::io::stderr(),
-        DESCRIPTORS_PREPARED - 1,
-    ));
+    drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), DESCRIPTORS_PREPARED - 1));
     Ok(())
 }
 
@@ -81,11 +72,7 @@ fn raise_open_files() -> rustix::io::Result<()> {
 fn lower_oom_score() -> rustix::io::Result<()> {
     let lower = || -> std::io::Result<()> {
         let score = std::fs::read_to_string(OOM_SCORE_FILE)?;
-        if score
-            .trim()
-            .parse()
-            .is_ok_and(|score: i32| score > OOM_SCORE_ADJ)
-        {
+        if score.trim().parse().is_ok_and(|score: i32| score > OOM_SCORE_ADJ) {
             std::fs::write(OOM_SCORE_FILE, OOM_SCORE_ADJ.to_string())?;
         }
         Ok(())
@@ -97,10 +84,7 @@ fn lower_oom_score() -> rustix::io::Result<()> {
 /// The hard limit stays, because containers inherit it and may enable core dumps.
 fn forbid_core_dumps() -> rustix::io::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Core);
-    let limit = Rlimit {
-        current: Some(0),
-        maximum,
-    };
+    let limit = Rlimit { current: Some(0), maximum };
     setrlimit(Resource::Core, limit)
 }
 
@@ -118,16 +102,11 @@ fn drop_capabilities() -> rustix::io::Result<()> {
 
 /// Logs the location of a panic without its message, which may contain a secret.
 fn log_panic(panic: &PanicHookInfo<'_>) {
-    let location = panic
-        .location()
-        .map_or_else(|| "an unknown location".to_owned(), ToString::to_string);
+    let location =
+        panic.location().map_or_else(|| "an unknown location".to_owned(), ToString::to_string);
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("without a name");
-    tracing::error!(
-        location,
-        thread = name,
-        "thread panicked (message redacted)"
-    );
+    tracing::error!(location, thread = name, "thread panicked (message redacted)");
 }
 
 #[cfg(test)]

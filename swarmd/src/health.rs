@@ -105,11 +105,7 @@ mod tests {
             certificate_expiry: Timestamp(20),
             certificate_renewal: Timestamp(10),
         };
-        let status = LocalNodeStatus {
-            state,
-            member: Some(member),
-            ..LocalNodeStatus::default()
-        };
+        let status = LocalNodeStatus { state, member: Some(member), ..LocalNodeStatus::default() };
         let mut facts = Facts {
             status: &status,
             is_connected: true,

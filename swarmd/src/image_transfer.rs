@@ -95,10 +95,7 @@ impl ImageTransfer {
         options: DialOptions,
     ) -> Result<Channel, BoxError> {
         let tls = self.tls.load_full().ok_or("this node is not in a swarm")?;
-        let options = DialOptions {
-            connect_timeout: CONNECT_TIMEOUT,
-            ..options
-        };
+        let options = DialOptions { connect_timeout: CONNECT_TIMEOUT, ..options };
         let addr = SocketAddr::new(addr, IMAGE_PORT).to_string();
         Ok(tls.connect(&addr, ExpectRole::Node(node), &options).await?)
     }
@@ -107,10 +104,7 @@ impl ImageTransfer {
 #[boxed::future]
 impl worker::PeerDialer for ImageTransfer {
     async fn dial(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
-        let options = DialOptions {
-            is_bulk: true,
-            ..DialOptions::default()
-        };
+        let options = DialOptions { is_bulk: true, ..DialOptions::default() };
         self.dial_with(node, addr, options).await
     }
 }
@@ -146,19 +140,11 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         .max_frame_size(transport::tls::BULK_BYTES)
         .layer(Authorize::new(rules, tls.clone(), registry)?)
         .add_routes(add_services(Routes::default(), &services.containers))
-        .add_service(ImageTransferServer::with_interceptor(
-            services.images,
-            caller,
-        ))
-        .add_service(VolumeTransferServer::with_interceptor(
-            services.volumes,
-            caller,
-        ))
+        .add_service(ImageTransferServer::with_interceptor(services.images, caller))
+        .add_service(VolumeTransferServer::with_interceptor(services.volumes, caller))
         .add_service(AnnouncementService::server(services.announcements));
     let incoming = transport::tls::incoming(listener, tls, policy, stop.clone());
-    router
-        .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
-        .await?;
+    router.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await?;
     Ok(())
 }
 

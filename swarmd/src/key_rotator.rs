@@ -135,9 +135,7 @@ impl KeyRotator {
     async fn read(&self) -> Result<KeyFileState, Error> {
         self.on_disk(|files| {
             let file = files.key_file()?;
-            let kept = file
-                .as_ref()
-                .map_or(Ok(KeyFileState::default()), KeyFileState::of);
+            let kept = file.as_ref().map_or(Ok(KeyFileState::default()), KeyFileState::of);
             kept.map_err(|source| key_file_error(files, source))
         })
         .await
@@ -173,9 +171,8 @@ impl KeyRotator {
             .on_disk(|files| {
                 let file = files.key_file()?;
                 let pending = file.map(|file| file.raft_dek_pending()).transpose();
-                if let Some(pending) = pending
-                    .map_err(|source| key_file_error(files, source))?
-                    .flatten()
+                if let Some(pending) =
+                    pending.map_err(|source| key_file_error(files, source))?.flatten()
                 {
                     return Ok(pending);
                 }
@@ -189,9 +186,7 @@ impl KeyRotator {
             .await?;
         (self.progress)("next data key saved");
         let raft_key = manager::raft::DataKey::new(*key.bytes());
-        self.raft
-            .rotate_key_with_progress(raft_key, Arc::clone(&self.progress))
-            .await?;
+        self.raft.rotate_key_with_progress(raft_key, Arc::clone(&self.progress)).await?;
         let event_key = Zeroizing::new(*key.bytes());
         // After an error, the file keeps both keys until another attempt succeeds.
         self.events.rotate_key(event_key).await?;
@@ -268,20 +263,14 @@ pub(crate) async fn disk_keys(
 }
 
 fn key_file_error(files: &NodeFiles, source: KeyFileError) -> transport::identity::FilesError {
-    transport::identity::FilesError::KeyFile {
-        path: files.dir().to_owned(),
-        source,
-    }
+    transport::identity::FilesError::KeyFile { path: files.dir().to_owned(), source }
 }
 
 fn unusable(
     files: &NodeFiles,
     source: transport::identity::Error,
 ) -> transport::identity::FilesError {
-    transport::identity::FilesError::Identity {
-        dir: files.dir().to_owned(),
-        source,
-    }
+    transport::identity::FilesError::Identity { dir: files.dir().to_owned(), source }
 }
 
 #[cfg(test)]

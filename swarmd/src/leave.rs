@@ -6,10 +6,8 @@ use manager::raft::Status;
 pub(crate) fn warning(status: &Status) -> String {
     let voters: Vec<_> = status.members.iter().filter(|it| it.voter).collect();
     let others = voters.iter().filter(|it| it.id != status.member_id).count();
-    let others_reachable = voters
-        .iter()
-        .filter(|it| it.id != status.member_id && it.reachable)
-        .count();
+    let others_reachable =
+        voters.iter().filter(|it| it.id != status.member_id && it.reachable).count();
     let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
     if voters.iter().all(|it| it.id != status.member_id) {
         return "this node is joining as a manager, and has no vote yet: use --force".to_owned();
@@ -58,14 +56,8 @@ mod tests {
         let table = [
             (status(1, &[(1, true)], true), "last manager"),
             (status(1, &[], false), "no vote yet"),
-            (
-                status(1, &[(1, true), (2, false), (3, true)], true),
-                "without a quorum",
-            ),
-            (
-                status(1, &[(1, true), (2, true), (3, true)], true),
-                "two managers",
-            ),
+            (status(1, &[(1, true), (2, false), (3, true)], true), "without a quorum"),
+            (status(1, &[(1, true), (2, true), (3, true)], true), "two managers"),
             (status(1, &[(1, true), (2, true)], true), "current leader"),
             (status(1, &[(1, true), (2, true)], false), "is a manager"),
         ];

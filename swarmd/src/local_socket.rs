@@ -72,10 +72,7 @@ pub(crate) fn serve(
     gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let refused = |source| Error::Socket {
-        path: socket.to_owned(),
-        source,
-    };
+    let refused = |source| Error::Socket { path: socket.to_owned(), source };
     create_parent(socket).map_err(refused)?;
     let listener = transport::unix::bind(socket, gid).map_err(refused)?;
     let without_identity = Tls::new(None)?;
@@ -93,9 +90,7 @@ pub(crate) fn serve(
         .max_frame_size(transport::tls::BULK_BYTES)
         .layer(layer)
         .add_routes(add_services(Routes::default(), &environment.containers))
-        .add_service(DaemonServer::new(DaemonService {
-            membership: membership.clone(),
-        }))
+        .add_service(DaemonServer::new(DaemonService { membership: membership.clone() }))
         .add_service(environment.events.clone().into_service())
         .add_service(environment.control.clone());
     let incoming = transport::unix::incoming(listener, Access::of_this_process(gid), stop.clone());
@@ -181,10 +176,7 @@ impl Rpc for DaemonService {
         };
         let vxlan_port = init.spec.network.data_path_port;
         let membership = self.membership.clone();
-        let made = self
-            .membership
-            .complete(async move { membership.init(init).await })
-            .await?;
+        let made = self.membership.complete(async move { membership.init(init).await }).await?;
         Ok(Response::new(InitResponse {
             warnings: closed_ports::warnings(Some(&made.advertise_addr), vxlan_port).await,
             node_id: made.node_id.to_string(),
@@ -206,9 +198,8 @@ impl Rpc for DaemonService {
         };
         let (membership, canceled) = (self.membership.clone(), CancellationToken::new());
         let _disconnected = canceled.clone().drop_guard();
-        let joined = self
-            .membership
-            .complete(async move { membership.join(join, &canceled).await });
+        let joined =
+            self.membership.complete(async move { membership.join(join, &canceled).await });
         let node_id = joined.await?;
         let member = self.membership.view().borrow().member.clone();
         let role = objects::NodeRole::from(member.as_ref().map(|it| it.role).unwrap_or_default());
@@ -228,17 +219,9 @@ impl Rpc for DaemonService {
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
         let (membership, force) = (self.membership.clone(), request.into_inner().force);
-        let disconnected_containers = membership
-            .environment
-            .machine
-            .networks
-            .containers_on_swarm();
-        self.membership
-            .complete(async move { membership.leave(force).await })
-            .await?;
-        Ok(Response::new(LeaveResponse {
-            disconnected_containers,
-        }))
+        let disconnected_containers = membership.environment.machine.networks.containers_on_swarm();
+        self.membership.complete(async move { membership.leave(force).await }).await?;
+        Ok(Response::new(LeaveResponse { disconnected_containers }))
     }
 
     async fn unlock(
@@ -265,9 +248,8 @@ impl Rpc for DaemonService {
             },
         };
         let membership = self.membership.clone();
-        let recovered = self
-            .membership
-            .complete(async move { membership.force_new_cluster(request).await });
+        let recovered =
+            self.membership.complete(async move { membership.force_new_cluster(request).await });
         Ok(Response::new(recovered.await?))
     }
 
@@ -307,9 +289,7 @@ impl Rpc for DaemonService {
         let mut parts = request.into_inner();
         let first = parts.message().await?.and_then(|it| it.part);
         let Some(Part::Options(options)) = first else {
-            return Err(Status::invalid_argument(
-                "the first message must contain the options",
-            ));
+            return Err(Status::invalid_argument("the first message must contain the options"));
         };
         let size = usize::try_from(options.size_bytes).unwrap_or(usize::MAX);
         if size > STATE_BYTES_MAX {
@@ -331,9 +311,8 @@ impl Rpc for DaemonService {
             data_path: options.data_path_addr,
         };
         let membership = self.membership.clone();
-        let restored = self
-            .membership
-            .complete(async move { membership.restore(addresses, state).await });
+        let restored =
+            self.membership.complete(async move { membership.restore(addresses, state).await });
         Ok(Response::new(restored.await?))
     }
 

@@ -96,16 +96,8 @@ mod tests {
     fn manager_that_restarts_is_unavailable_and_no_worker() {
         for (state, role, code) in [
             (LocalNodeState::Active, NodeRole::Manager, Code::Unavailable),
-            (
-                LocalNodeState::Pending,
-                NodeRole::Manager,
-                Code::Unavailable,
-            ),
-            (
-                LocalNodeState::Active,
-                NodeRole::Worker,
-                Code::FailedPrecondition,
-            ),
+            (LocalNodeState::Pending, NodeRole::Manager, Code::Unavailable),
+            (LocalNodeState::Active, NodeRole::Worker, Code::FailedPrecondition),
         ] {
             let member = NodeMembership {
                 node_id: NodeId::from_number(1),
@@ -121,10 +113,7 @@ mod tests {
                 ..LocalNodeStatus::default()
             });
             assert_eq!(status.code(), code, "{status}");
-            assert_eq!(
-                status.message().contains("promote"),
-                role == NodeRole::Worker
-            );
+            assert_eq!(status.message().contains("promote"), role == NodeRole::Worker);
         }
     }
 }

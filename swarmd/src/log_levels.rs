@@ -17,10 +17,7 @@ impl LogLevels {
     /// Creates a filter such as `info,swarm_raft=debug`, and its layer.
     pub fn new(filter: &str) -> Result<(Self, reload::Layer<Targets, Registry>), String> {
         let (layer, handle) = reload::Layer::new(parse(filter)?);
-        let this = Self {
-            layer: Some(handle),
-            filter: Arc::new(Mutex::new(filter.to_owned())),
-        };
+        let this = Self { layer: Some(handle), filter: Arc::new(Mutex::new(filter.to_owned())) };
         Ok((this, layer))
     }
 
@@ -71,10 +68,7 @@ mod tests {
             levels.set("warn,swarmd=debug").unwrap();
             assert!(tracing::enabled!(tracing::Level::DEBUG));
             let error = levels.set("loud=yes").unwrap_err();
-            assert!(
-                error.starts_with("invalid log filter \"loud=yes\""),
-                "{error}"
-            );
+            assert!(error.starts_with("invalid log filter \"loud=yes\""), "{error}");
             assert!(tracing::enabled!(tracing::Level::DEBUG));
         });
         assert_eq!(levels.get(), "warn,swarmd=debug");

@@ -26,11 +26,7 @@ impl LogOutput<io::Stderr> {
     pub fn stderr(recent: RecentLog) -> Self {
         let stream = io::stderr();
         let is_colored = stream.is_terminal();
-        Self {
-            stream,
-            recent,
-            is_colored,
-        }
+        Self { stream, recent, is_colored }
     }
 
     /// Whether to write colors.
@@ -44,11 +40,7 @@ impl<W: Write> Write for LogOutput<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
         let text = text.strip_suffix('\n').unwrap_or(&text);
-        let line = if self.is_colored {
-            escape::colored_line(text)
-        } else {
-            escape::line(text)
-        };
+        let line = if self.is_colored { escape::colored_line(text) } else { escape::line(text) };
         self.recent.add(&line);
         self.stream.write_all(format!("{line}\n").as_bytes())?;
         Ok(event.len())
@@ -131,9 +123,6 @@ mod tests {
         assert_eq!(colored.matches('\n').count(), 1, "{colored:?}");
         assert!(colored.contains("\x1b[32m INFO"), "{colored:?}");
         assert!(!colored.contains("\x1b[2J"), "{colored:?}");
-        assert!(
-            !colored.contains(['\r', '\u{9b}', '\u{202e}']),
-            "{colored:?}"
-        );
+        assert!(!colored.contains(['\r', '\u{9b}', '\u{202e}']), "{colored:?}");
     }
 }

@@ -22,10 +22,7 @@ impl MachineIdentity {
             let text = std::fs::read_to_string(path).unwrap_or_default();
             text.trim().to_owned()
         };
-        Self {
-            system: read("/etc/machine-id"),
-            hardware: read("/sys/class/dmi/id/product_uuid"),
-        }
+        Self { system: read("/etc/machine-id"), hardware: read("/sys/class/dmi/id/product_uuid") }
     }
 
     /// Whether this is another machine. Both identifiers must differ, because a disk can move to new

@@ -89,12 +89,7 @@ struct Arguments {
     shim: Option<PathBuf>,
 
     /// Parent cgroup of the containers
-    #[arg(
-        long,
-        value_name = "NAME",
-        env = "SWARMD_CGROUP_PARENT",
-        default_value = "swarmd"
-    )]
+    #[arg(long, value_name = "NAME", env = "SWARMD_CGROUP_PARENT", default_value = "swarmd")]
     cgroup_parent: String,
 
     /// Run containers in user namespaces whose users have these host IDs: `default` or START:COUNT
@@ -300,10 +295,7 @@ fn run(unhardened: &[String]) -> anyhow::Result<()> {
         LogFormat::Text => output.boxed(),
         LogFormat::Json => output.json().boxed(),
     };
-    tracing_subscriber::registry()
-        .with(filter)
-        .with(output)
-        .init();
+    tracing_subscriber::registry().with(filter).with(output).init();
     let path = arguments.config_file.clone();
     for Ignored { key, reason, .. } in &file.ignored {
         tracing::warn!(file = %path.display(), key, reason, "ignored a setting");
@@ -330,20 +322,15 @@ fn run(unhardened: &[String]) -> anyhow::Result<()> {
     if !file.options.is_empty() {
         options = options.with_context(|| format!("with the settings of {}", path.display()));
     }
-    runtime.block_on(serve(Options {
-        warnings: file.warnings(&path),
-        ..options?
-    }))
+    runtime.block_on(serve(Options { warnings: file.warnings(&path), ..options? }))
 }
 
 impl Arguments {
     fn into_options(self, log_levels: LogLevels, recent_log: RecentLog) -> anyhow::Result<Options> {
         let groups = Path::new(socket_group::GROUPS);
         let group = self.group.as_deref();
-        let log_driver = LogDriver {
-            name: self.log_driver,
-            options: self.log_options.into_iter().collect(),
-        };
+        let log_driver =
+            LogDriver { name: self.log_driver, options: self.log_options.into_iter().collect() };
         log_driver
             .parse()
             .map_err(|problem| anyhow!("invalid --log-driver or --log-opt: {problem}"))?;
@@ -354,9 +341,7 @@ impl Arguments {
             docker_socket: self.docker_socket,
             docker_listen: self.docker_listen,
             docker_names: self.docker_names,
-            socket_gid: group
-                .map(|group| socket_group::number(group, groups))
-                .transpose()?,
+            socket_gid: group.map(|group| socket_group::number(group, groups)).transpose()?,
             engine_labels: self.engine_labels.into_iter().collect(),
             engine: EngineChoice::Containers {
                 shim: self.shim,
@@ -508,10 +493,7 @@ mod tests {
             );
         }
         let (arguments, _) = with_file(r#""data-root": "/a", "group": "b""#, "--group c").unwrap();
-        assert_eq!(
-            (arguments.state_dir, arguments.group),
-            ("/a".into(), Some("c".into()))
-        );
+        assert_eq!((arguments.state_dir, arguments.group), ("/a".into(), Some("c".into())));
     }
 
     #[test]
@@ -520,15 +502,9 @@ mod tests {
         std::fs::write(docker.path().join("engine-id"), "").unwrap();
         let of_docker = format!(r#""data-root": {:?}"#, docker.path().to_str().unwrap());
         for (settings, words) in [
-            (
-                r#""labels": ["a"]"#,
-                r#"invalid "labels": invalid value 'a'"#,
-            ),
+            (r#""labels": ["a"]"#, r#"invalid "labels": invalid value 'a'"#),
             (r#""metrics-addr": ["a", "b"]"#, r#"invalid "metrics-addr""#),
-            (
-                r#""selinux-enabled": "yes""#,
-                r#"invalid "selinux-enabled""#,
-            ),
+            (r#""selinux-enabled": "yes""#, r#"invalid "selinux-enabled""#),
             (r#""userns-remap": "alice""#, r#"invalid "userns-remap""#),
             (r#""debug": "yes""#, "is not true or false"),
             (r#""icc": false"#, "restriction"),

@@ -77,11 +77,7 @@ pub(crate) struct Membership {
 
 impl Membership {
     pub(crate) fn new(environment: Arc<Environment>) -> Self {
-        Self {
-            environment,
-            node: Mutex::default(),
-            has_started: watch::Sender::new(false),
-        }
+        Self { environment, node: Mutex::default(), has_started: watch::Sender::new(false) }
     }
 
     pub(crate) fn view(&self) -> watch::Receiver<LocalNodeStatus> {
@@ -97,9 +93,7 @@ impl Membership {
     /// Sets the status that users see until the node has started.
     pub(crate) fn announce_resume(&self) {
         if !matches!(self.environment.files.key_file(), Ok(None)) {
-            self.environment
-                .view
-                .send_modify(|view| view.state = LocalNodeState::Pending);
+            self.environment.view.send_modify(|view| view.state = LocalNodeState::Pending);
         }
     }
 
@@ -177,9 +171,7 @@ impl Membership {
                 return Err(Error::Copied(subject.node_id));
             }
         }
-        NodeHandle::resume(self.environment.clone(), identity, settings)
-            .await
-            .map(Some)
+        NodeHandle::resume(self.environment.clone(), identity, settings).await.map(Some)
     }
 
     /// Locks the node for joining or creating a swarm; fails if there is one.
@@ -209,11 +201,7 @@ impl Membership {
         };
         let (listener, settings) = addresses.bind().await?;
         let advertise = settings.advertise_addr.clone();
-        let InitialState {
-            identity,
-            cluster,
-            node,
-        } = InitialState::generate(
+        let InitialState { identity, cluster, node } = InitialState::generate(
             request.spec,
             request.availability,
             cert_expiry_min,
@@ -223,23 +211,14 @@ impl Membership {
         let worker_token = cluster.root_ca.worker_token.clone();
         let unlock_key = cluster.lock.unlock_key.clone();
         let begin = Bootstrap::Create(Box::new((cluster, node)));
-        let start = Start {
-            identity,
-            settings,
-            manager: Some((begin, listener)),
-        };
+        let start = Start { identity, settings, manager: Some((begin, listener)) };
         *current = Some(self.begin(start).await?);
         tracing::info!(node = %node_id, addr = advertise, "swarm initialized");
         if !self.settled_within(JOIN_TIMEOUT).await {
             // The swarm exists, and its status is visible.
             tracing::warn!("timed out waiting for the first node to become ready");
         }
-        Ok(Initialized {
-            node_id,
-            advertise_addr: advertise,
-            worker_token,
-            unlock_key,
-        })
+        Ok(Initialized { node_id, advertise_addr: advertise, worker_token, unlock_key })
     }
 
     /// Joins a swarm, unless `canceled` before a manager has accepted this node.
@@ -256,22 +235,13 @@ impl Membership {
         let wanted = address::listen(&request.listen_addr, &machine)?;
         // Bound first, so that a manager that cannot listen does not join.
         let listener = listen(&wanted.to_string()).await;
-        let bound = listener
-            .as_ref()
-            .ok()
-            .and_then(|it| it.local_addr().ok())
-            .unwrap_or(wanted);
+        let bound = listener.as_ref().ok().and_then(|it| it.local_addr().ok()).unwrap_or(wanted);
         let advertise =
             advertise_towards(&request.advertise_addr, bound, remote, &data_path, &machine)?;
         let remote = remote.to_string();
         let joining = certificate::join(&remote, &token, request.availability);
-        let Issued {
-            identity,
-            mut managers,
-        } = canceled
-            .run_until_cancelled(joining)
-            .await
-            .ok_or(Error::Stopping)??;
+        let Issued { identity, mut managers } =
+            canceled.run_until_cancelled(joining).await.ok_or(Error::Stopping)??;
         if !managers.contains(&remote) {
             managers.push(remote);
         }
@@ -284,20 +254,12 @@ impl Membership {
             NodeRole::Worker => None,
             NodeRole::Manager => Some((Bootstrap::Join(managers), listener?)),
         };
-        let node = self
-            .begin(Start {
-                identity,
-                settings,
-                manager,
-            })
-            .await?;
+        let node = self.begin(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
         match self.settled_within(JOIN_TIMEOUT).await {
             true => Ok(node_id),
-            false => Err(Error::StillJoining {
-                after: JOIN_TIMEOUT,
-            }),
+            false => Err(Error::StillJoining { after: JOIN_TIMEOUT }),
         }
     }
 
@@ -326,18 +288,14 @@ impl Membership {
             environment.files.save(&identity)?;
             Ok(())
         };
-        let kept = tokio::task::spawn_blocking(keep)
-            .await
-            .map_err(|_| Error::Stopping)?;
+        let kept = tokio::task::spawn_blocking(keep).await.map_err(|_| Error::Stopping)?;
         let started = match kept {
             Ok(()) => NodeHandle::start(self.environment.clone(), start).await,
             Err(error) => Err(error),
         };
         if started.is_err() {
             self.environment.forget().await?;
-            self.environment
-                .view
-                .send_replace(LocalNodeStatus::default());
+            self.environment.view.send_replace(LocalNodeStatus::default());
         }
         started
     }
@@ -348,9 +306,8 @@ impl Membership {
         if !self.environment.files.is_locked()? {
             return Err(Error::NotLocked);
         }
-        let key: UnlockKey = key
-            .parse()
-            .map_err(|error| Error::InvalidKey(format!("invalid key: {error}")))?;
+        let key: UnlockKey =
+            key.parse().map_err(|error| Error::InvalidKey(format!("invalid key: {error}")))?;
         let unlocked = match current.as_ref() {
             Some(node) => node.unlock(key).await,
             // The node does not start on this machine before its keys can be read.
@@ -390,9 +347,7 @@ impl Membership {
         }
         let erased = self.environment.erase().await;
         if matches!(erased, Ok(()) | Err(Error::Remains(_))) {
-            self.environment
-                .view
-                .send_replace(LocalNodeStatus::default());
+            self.environment.view.send_replace(LocalNodeStatus::default());
         }
         erased
     }

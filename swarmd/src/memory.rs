@@ -1,8 +1,5 @@
 //! Memory settings of the daemon: small when idle, and never swapped, because it contains keys.
-#![allow(
-    unsafe_code,
-    reason = "allocator and memory are set up by calls into the C library"
-)]
+#![allow(unsafe_code, reason = "allocator and memory are set up by calls into the C library")]
 
 use std::time::Duration;
 
@@ -74,10 +71,7 @@ fn usage() -> (Duration, libc::c_long) {
         usage
     };
     let micros = [usage.ru_utime, usage.ru_stime].map(|it| it.tv_sec * 1_000_000 + it.tv_usec);
-    (
-        Duration::from_micros(micros.iter().sum::<i64>().unsigned_abs()),
-        usage.ru_minflt,
-    )
+    (Duration::from_micros(micros.iter().sum::<i64>().unsigned_abs()), usage.ru_minflt)
 }
 
 /// Code that has run once would stay locked forever. Now it remains in the page cache, from which the kernel can
@@ -122,10 +116,8 @@ unsafe extern "C" fn __wrap___madvise(
 /// later allocations would fail.
 pub fn lock() -> std::io::Result<()> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Memlock);
-    let is_exempt = rustix::thread::capabilities(None).is_ok_and(|sets| {
-        sets.effective
-            .contains(rustix::thread::CapabilitySet::IPC_LOCK)
-    });
+    let is_exempt = rustix::thread::capabilities(None)
+        .is_ok_and(|sets| sets.effective.contains(rustix::thread::CapabilitySet::IPC_LOCK));
     // The capability has no effect in a user namespace.
     if limit.current.is_some() && (!is_exempt || this_process::is_in_user_namespace()) {
         return Err(std::io::Error::other(

@@ -41,12 +41,7 @@ pub use self::family::reference;
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// All metrics, in the order of the reference page.
-static GROUPS: [&Group; 4] = [
-    &node::GROUP,
-    &manager::GROUP,
-    &cluster::GROUP,
-    &routes::GROUP,
-];
+static GROUPS: [&Group; 4] = [&node::GROUP, &manager::GROUP, &cluster::GROUP, &routes::GROUP];
 
 /// Metrics with the time at which they were collected.
 type Collected = Option<(Instant, Exposition)>;
@@ -62,9 +57,7 @@ pub(crate) fn serve(environment: &Arc<Environment>, listener: TcpListener) {
         let endpoint = endpoint.clone();
         async move { endpoint.page(&request).await }
     });
-    environment
-        .tasks
-        .spawn_endless("monitoring endpoint", serving);
+    environment.tasks.spawn_endless("monitoring endpoint", serving);
 }
 
 #[derive(Clone)]

@@ -73,11 +73,7 @@ impl NodeHandle {
     /// # Errors
     /// If the manager cannot start. Everything is stopped then.
     pub(crate) async fn start(environment: Arc<Environment>, start: Start) -> Result<Self, Error> {
-        let Start {
-            identity,
-            settings,
-            manager,
-        } = start;
+        let Start { identity, settings, manager } = start;
         let mut actor = actor::NodeActor::new(environment, Some(identity), settings)?;
         if let Some((begin, listener)) = manager {
             actor.start_manager(begin, listener).await?;
@@ -123,12 +119,7 @@ impl NodeHandle {
     /// Leaves the swarm and removes its state.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Error> {
         let (response, answered) = oneshot::channel();
-        if self
-            .commands
-            .send(Command::Leave { force, response })
-            .await
-            .is_err()
-        {
+        if self.commands.send(Command::Leave { force, response }).await.is_err() {
             return Err(Error::NotMember);
         }
         answered.await.map_err(|_| Error::Stopping)?
@@ -145,10 +136,7 @@ impl NodeHandle {
     /// The running manager, if there is one.
     pub(crate) async fn manager(&self) -> Option<ManagerHandle> {
         let (response, answered) = oneshot::channel();
-        self.commands
-            .send(Command::Manager { response })
-            .await
-            .ok()?;
+        self.commands.send(Command::Manager { response }).await.ok()?;
         answered.await.ok()?
     }
 

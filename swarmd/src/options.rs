@@ -75,11 +75,7 @@ pub struct RaftTiming {
 impl Default for RaftTiming {
     /// Elects a new leader within a second.
     fn default() -> Self {
-        Self {
-            heartbeat_ms: 100,
-            election_min_ms: 250,
-            election_max_ms: 400,
-        }
+        Self { heartbeat_ms: 100, election_min_ms: 250, election_max_ms: 400 }
     }
 }
 

@@ -88,9 +88,7 @@ impl Membership {
                 wire::ForceNewClusterResponse::default()
             }
             None => {
-                return Err(Error::NoManagerToRecover(
-                    self.view().borrow().error.clone(),
-                ));
+                return Err(Error::NoManagerToRecover(self.view().borrow().error.clone()));
             }
         };
         let mut settings = request.addresses.change(old, is_copy)?;
@@ -103,9 +101,7 @@ impl Membership {
         if let Some(node) = current.take() {
             node.stop().await;
         }
-        environment
-            .view
-            .send_modify(|view| view.state = LocalNodeState::Pending);
+        environment.view.send_modify(|view| view.state = LocalNodeState::Pending);
         settings.recovered_at = Timestamp::now().0;
         let written = self.replace_group(&identity, &settings).await;
         self.resume_into(&mut current).await;
@@ -113,9 +109,7 @@ impl Membership {
         tracing::warn!(node = %subject.node_id, "this node is now the only manager of the swarm");
         match self.settled_within(JOIN_TIMEOUT).await {
             true => Ok(response),
-            false => Err(Error::StillJoining {
-                after: JOIN_TIMEOUT,
-            }),
+            false => Err(Error::StillJoining { after: JOIN_TIMEOUT }),
         }
     }
 
@@ -130,10 +124,7 @@ impl Membership {
                 tokio::time::sleep(START_CHECK_INTERVAL).await;
             }
         };
-        tokio::time::timeout(START_TIMEOUT, started)
-            .await
-            .ok()
-            .flatten()
+        tokio::time::timeout(START_TIMEOUT, started).await.ok().flatten()
     }
 
     /// Writes the new Raft group and the settings of its only manager.
@@ -161,11 +152,7 @@ impl Membership {
             Some(_) | None => None,
         }
         .ok_or(Error::NoManagerToBackUp)?;
-        manager
-            .raft
-            .read_barrier()
-            .await
-            .map_err(|_| Error::UnconfirmedBackup)?;
+        manager.raft.read_barrier().await.map_err(|_| Error::UnconfirmedBackup)?;
         let state = manager.store.state();
         let cluster = state.cluster().ok_or(Error::NoManagerToBackUp)?;
         let node_id = self.view().borrow().member.as_ref().map(|own| own.node_id);
@@ -188,12 +175,7 @@ impl Membership {
             .await
             .map_err(|_| Error::Stopping)?;
         header.size_bytes = encoded.len() as u64;
-        Ok(Backup {
-            header,
-            encoded,
-            state,
-            node_id,
-        })
+        Ok(Backup { header, encoded, state, node_id })
     }
 
     /// Creates a cluster from the state of a backup, with this machine as its only manager.
@@ -210,16 +192,11 @@ impl Membership {
         let mut current = self.require_no_swarm().await?;
         let (listener, settings) = addresses.bind().await?;
         let cert_expiry_min = self.environment.cert_expiry_min;
-        let hostname = rustix::system::uname()
-            .nodename()
-            .to_string_lossy()
-            .into_owned();
+        let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let volumes = self.environment.machine.volumes.describe().await;
         let decode =
             move || RestoredState::new(state, &hostname, &volumes, cert_expiry_min, System::host());
-        let restored = tokio::task::spawn_blocking(decode)
-            .await
-            .map_err(|_| Error::Stopping)??;
+        let restored = tokio::task::spawn_blocking(decode).await.map_err(|_| Error::Stopping)??;
         let response = wire::RestoreResponse {
             node_id: restored.identity.node_id().to_string(),
             cluster_id: restored.cluster_id.to_string(),
@@ -235,9 +212,7 @@ impl Membership {
         tracing::warn!(node, cluster, "swarm restored from a backup");
         match self.settled_within(JOIN_TIMEOUT).await {
             true => Ok(response),
-            false => Err(Error::StillJoining {
-                after: JOIN_TIMEOUT,
-            }),
+            false => Err(Error::StillJoining { after: JOIN_TIMEOUT }),
         }
     }
 }
@@ -254,10 +229,7 @@ async fn examine(
     let responding = search.unwrap_or_else(|_| {
         let members = group.members.iter();
         let others = members.filter(|it| it.voter && it.id != group.member_id);
-        others
-            .filter(|it| it.reachable && group.leader.is_some())
-            .cloned()
-            .collect()
+        others.filter(|it| it.reachable && group.leader.is_some()).cloned().collect()
     });
     let voters = group.members.iter().filter(|it| it.voter).count();
     let is_responding = |id: u64| responding.iter().any(|it| it.id == id);
@@ -270,9 +242,8 @@ async fn examine(
         let reason = "it has not received the state of the swarm yet";
         return Err(Error::NoManagerToRecover(reason.to_owned()));
     }
-    let other_managers = state
-        .nodes()
-        .filter(|node| node.id != node_id && node.spec.role == NodeRole::Manager);
+    let other_managers =
+        state.nodes().filter(|node| node.id != node_id && node.spec.role == NodeRole::Manager);
     let lost = |node: &std::sync::Arc<Node>| {
         let member = node.manager_status.clone().unwrap_or_default();
         wire::LostManager {
@@ -300,10 +271,7 @@ async fn examine(
 /// Fails if managers of the cluster respond, including the one from which the state was copied.
 async fn find_original(identity: &Identity, old: &Settings, force: bool) -> Result<(), Error> {
     let tls = Tls::new(Some(identity.clone()))?;
-    let options = DialOptions {
-        connect_timeout: SEARCH_TIMEOUT,
-        ..DialOptions::default()
-    };
+    let options = DialOptions { connect_timeout: SEARCH_TIMEOUT, ..DialOptions::default() };
     let mut addrs = old.managers.clone();
     if !addrs.contains(&old.advertise_addr) {
         addrs.push(old.advertise_addr.clone());

@@ -60,11 +60,7 @@ pub enum Error {
 
 fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_owned();
-    move |source| Error::Io {
-        doing,
-        path,
-        source,
-    }
+    move |source| Error::Io { doing, path, source }
 }
 
 /// Settings of this node in its swarm, in addition to its identity.
@@ -156,10 +152,7 @@ impl StateDir {
 
     /// Unlocks the directory. Nothing may be written to it afterwards.
     pub fn unlock(&self) {
-        self.lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
     pub fn path(&self) -> &Path {
@@ -215,18 +208,14 @@ impl StateDir {
             Err(error) => return Err(io_error("read", &path)(error)),
         };
         let settings = serde_json::from_slice(&text);
-        settings
-            .map(Some)
-            .map_err(|source| Error::Settings { path, source })
+        settings.map(Some).map_err(|source| Error::Settings { path, source })
     }
 
     /// Replaces the settings atomically and durably.
     pub fn save_settings(&self, settings: &Settings) -> Result<(), Error> {
         let path = self.path.join(SETTINGS);
-        let text = serde_json::to_vec_pretty(settings).map_err(|source| Error::Settings {
-            path: path.clone(),
-            source,
-        })?;
+        let text = serde_json::to_vec_pretty(settings)
+            .map_err(|source| Error::Settings { path: path.clone(), source })?;
         files::replace(&path, &text).map_err(io_error("write", &path))
     }
 
@@ -316,10 +305,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
         let first = StateDir::open(&path, &dir.path().join("run")).unwrap();
-        assert_eq!(
-            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-            0o700
-        );
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
         let second = StateDir::open(&path, &dir.path().join("run")).unwrap_err();
         assert!(matches!(&second, Error::InUse(it) if *it == path));
         assert!(second.to_string().contains("in use"), "{second}");
@@ -435,10 +421,7 @@ mod tests {
         state.remove_membership().unwrap();
         assert_eq!(state.settings().unwrap(), None);
         assert!(!state.raft().exists() && !state.agent().exists());
-        assert!(
-            state.images().exists(),
-            "images are the machine's, not the swarm's"
-        );
+        assert!(state.images().exists(), "images are the machine's, not the swarm's");
         // A file from a release without separate data path addresses.
         let previous =
             r#"{"listen_addr":"0.0.0.0:2377","advertise_addr":"10.0.0.1:2377","managers":[]}"#;

@@ -25,10 +25,7 @@ fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
                 true => format!("{path} {flag} VALUE"),
                 false => format!("{path} {flag}"),
             });
-            let values = argument
-                .get_possible_values()
-                .into_iter()
-                .filter(|_| takes_value);
+            let values = argument.get_possible_values().into_iter().filter(|_| takes_value);
             let values = values.flat_map(|value| {
                 let names = value.get_name_and_aliases().map(str::to_owned);
                 names.collect::<Vec<_>>()
@@ -36,18 +33,13 @@ fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
             found.extend(values.map(|value| format!("{path} {flag}={value}")));
         }
         if let Some(position) = argument.get_index() {
-            let number = argument
-                .get_num_args()
-                .map_or(1, |range| range.max_values());
+            let number = argument.get_num_args().map_or(1, |range| range.max_values());
             // An argument that can be repeated still accepts a single value.
             found.push(format!("{path} argument {position}"));
             found.extend((number > 1).then(|| format!("{path} argument {position}...")));
         }
     }
-    for subcommand in command
-        .get_subcommands()
-        .filter(|it| it.get_name() != "help")
-    {
+    for subcommand in command.get_subcommands().filter(|it| it.get_name() != "help") {
         for name in std::iter::once(subcommand.get_name()).chain(subcommand.get_all_aliases()) {
             collect(subcommand, &format!("{path} {name}"), found);
         }

@@ -61,10 +61,7 @@ pub struct Machine {
 
 impl Cluster {
     /// Creates a builder for a cluster without nodes.
-    #[expect(
-        clippy::new_ret_no_self,
-        reason = "reads as a sentence where it is used"
-    )]
+    #[expect(clippy::new_ret_no_self, reason = "reads as a sentence where it is used")]
     #[must_use]
     pub fn new() -> Builder {
         Builder::default()
@@ -120,11 +117,7 @@ impl Cluster {
 
     pub async fn token(&self, role: NodeRole) -> Result<String> {
         let mut control = self.a_manager().await?.control().await?;
-        let cluster = control
-            .get_cluster(GetClusterRequest {})
-            .await?
-            .into_inner()
-            .cluster;
+        let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
         let cluster = cluster.context("a cluster")?;
         Ok(match role {
             NodeRole::Worker => cluster.worker_token,
@@ -136,15 +129,8 @@ impl Cluster {
     pub async fn ready(&self, count: usize) -> Result<()> {
         eventually("nodes to be ready", async || {
             let nodes = self.a_manager().await?.nodes().await?;
-            let ready = nodes
-                .iter()
-                .filter(|it| state(it) == NodeState::Ready)
-                .count();
-            if ready == count {
-                Ok(())
-            } else {
-                bail!("{ready} of {count} are ready")
-            }
+            let ready = nodes.iter().filter(|it| state(it) == NodeState::Ready).count();
+            if ready == count { Ok(()) } else { bail!("{ready} of {count} are ready") }
         })
         .await
     }
@@ -154,10 +140,7 @@ impl Cluster {
         eventually("tasks to run", async || {
             let tasks = self.a_manager().await?.tasks(service).await?;
             let live: Vec<Task> = tasks.into_iter().filter(Task::is_runnable).collect();
-            let running = live
-                .iter()
-                .filter(|it| it.status.state == TaskState::Running)
-                .count();
+            let running = live.iter().filter(|it| it.status.state == TaskState::Running).count();
             if running == count && live.len() == count {
                 return Ok(live);
             }
@@ -201,27 +184,15 @@ impl Builder {
 
     /// Starts all daemons, creates the cluster, and waits until all nodes are ready.
     pub async fn start(self) -> Result<Cluster> {
-        let mut cluster = Cluster {
-            machines: vec![],
-            dir: TempDir::new()?,
-            timing: self.timing,
-        };
+        let mut cluster = Cluster { machines: vec![], dir: TempDir::new()?, timing: self.timing };
         let first = cluster.add_machine("m1").await?;
-        let init = Init {
-            listen_addr: ANYWHERE.to_owned(),
-            spec: self.spec,
-            ..Init::default()
-        };
+        let init = Init { listen_addr: ANYWHERE.to_owned(), spec: self.spec, ..Init::default() };
         cluster.machines[first].daemon()?.init(init).await?;
         for number in 2..=self.managers {
-            cluster
-                .join(&format!("m{number}"), NodeRole::Manager)
-                .await?;
+            cluster.join(&format!("m{number}"), NodeRole::Manager).await?;
         }
         for number in 1..=self.workers {
-            cluster
-                .join(&format!("w{number}"), NodeRole::Worker)
-                .await?;
+            cluster.join(&format!("w{number}"), NodeRole::Worker).await?;
         }
         cluster.ready(self.managers + self.workers).await?;
         Ok(cluster)
@@ -294,28 +265,20 @@ impl Machine {
     }
 
     pub fn daemon(&self) -> Result<&Daemon> {
-        self.daemon
-            .as_ref()
-            .with_context(|| format!("{} is switched off", self.name))
+        self.daemon.as_ref().with_context(|| format!("{} is switched off", self.name))
     }
 
     pub fn node_id(&self) -> Result<NodeId> {
         let view = self.daemon()?.view();
         let view = view.borrow();
-        Ok(view
-            .member
-            .as_ref()
-            .with_context(|| format!("{} is in no swarm", self.name))?
-            .node_id)
+        Ok(view.member.as_ref().with_context(|| format!("{} is in no swarm", self.name))?.node_id)
     }
 
     pub fn advertise_addr(&self) -> Result<String> {
         let view = self.daemon()?.view();
         let view = view.borrow();
-        let member = view
-            .member
-            .as_ref()
-            .with_context(|| format!("{} is in no swarm", self.name))?;
+        let member =
+            view.member.as_ref().with_context(|| format!("{} is in no swarm", self.name))?;
         Ok(member.advertise_addr.clone())
     }
 
@@ -326,9 +289,7 @@ impl Machine {
             let path = path.clone();
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
         });
-        Ok(Endpoint::from_static("http://swarmd")
-            .connect_with_connector(connect)
-            .await?)
+        Ok(Endpoint::from_static("http://swarmd").connect_with_connector(connect).await?)
     }
 
     /// Connects to the control API through the daemon's socket.
@@ -338,47 +299,21 @@ impl Machine {
 
     /// The node's view of itself.
     pub async fn self_view(&self) -> Result<NodeView> {
-        let request = GetNodeRequest {
-            key: "self".to_owned(),
-        };
-        self.control()
-            .await?
-            .get_node(request)
-            .await?
-            .into_inner()
-            .node
-            .context("a node")
+        let request = GetNodeRequest { key: "self".to_owned() };
+        self.control().await?.get_node(request).await?.into_inner().node.context("a node")
     }
 
     /// All nodes, as this manager sees them.
     pub async fn nodes(&self) -> Result<Vec<NodeView>> {
-        Ok(self
-            .control()
-            .await?
-            .list_nodes(ListNodesRequest::default())
-            .await?
-            .into_inner()
-            .nodes)
+        Ok(self.control().await?.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes)
     }
 
     /// All tasks of a service, as this manager sees them.
     pub async fn tasks(&self, service: &str) -> Result<Vec<Task>> {
-        let request = ListTasksRequest {
-            services: vec![service.to_owned()],
-            nodes: vec![],
-            filters: vec![],
-        };
-        let tasks = self
-            .control()
-            .await?
-            .list_tasks(request)
-            .await?
-            .into_inner()
-            .tasks;
-        Ok(tasks
-            .into_iter()
-            .map(Task::try_from)
-            .collect::<Result<_, _>>()?)
+        let request =
+            ListTasksRequest { services: vec![service.to_owned()], nodes: vec![], filters: vec![] };
+        let tasks = self.control().await?.list_tasks(request).await?.into_inner().tasks;
+        Ok(tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?)
     }
 
     /// Creates a service with simulated containers.
@@ -386,34 +321,25 @@ impl Machine {
         let spec = ServiceSpec {
             name: name.to_owned(),
             task: std::sync::Arc::new(TaskSpec {
-                container: ContainerSpec {
-                    image: "pretended:1".into(),
-                    ..Default::default()
-                },
+                container: ContainerSpec { image: "pretended:1".into(), ..Default::default() },
                 ..Default::default()
             }),
             mode: ServiceMode::Replicated { replicas },
             ..ServiceSpec::default()
         };
-        let request = CreateServiceRequest {
-            spec: Some((&spec).into()),
-            image: None,
-        };
+        let request = CreateServiceRequest { spec: Some((&spec).into()), image: None };
         self.control().await?.create_service(request).await?;
         Ok(())
     }
 
     pub async fn scale(&self, name: &str, replicas: u64) -> Result<()> {
         let mut control = self.control().await?;
-        let request = GetServiceRequest {
-            key: name.to_owned(),
-        };
+        let request = GetServiceRequest { key: name.to_owned() };
         let view = control.get_service(request).await?.into_inner().service;
         let service = view.and_then(|view| view.service).context("a service")?;
         let mut spec = service.spec.context("a spec")?;
-        spec.mode = Some(objects::service_spec::Mode::Replicated(
-            objects::ReplicatedMode { replicas },
-        ));
+        spec.mode =
+            Some(objects::service_spec::Mode::Replicated(objects::ReplicatedMode { replicas }));
         let version = service.meta.context("a version")?.version;
         let id = service.id;
         let request = UpdateServiceRequest {
@@ -436,19 +362,13 @@ impl Machine {
     ) -> Result<()> {
         let mut control = self.control().await?;
         loop {
-            let request = GetNodeRequest {
-                key: node.to_string(),
-            };
+            let request = GetNodeRequest { key: node.to_string() };
             let view = control.get_node(request).await?.into_inner().node;
             let found = view.and_then(|view| view.node).context("a node")?;
             let mut spec = found.spec.context("a spec")?;
             change(&mut spec);
             let version = found.meta.context("a version")?.version;
-            let request = UpdateNodeRequest {
-                id: node.to_string(),
-                version,
-                spec: Some(spec),
-            };
+            let request = UpdateNodeRequest { id: node.to_string(), version, spec: Some(spec) };
             match control.update_node(request).await {
                 Ok(_) => return Ok(()),
                 Err(status) if status.code() == tonic::Code::Aborted => {}
@@ -459,17 +379,13 @@ impl Machine {
 
     /// Changes the role of a node.
     pub async fn set_role(&self, node: NodeId, role: NodeRole) -> Result<()> {
-        self.update_node(node, |spec| {
-            spec.role = objects::NodeRole::from(role).into()
-        })
-        .await
+        self.update_node(node, |spec| spec.role = objects::NodeRole::from(role).into()).await
     }
 
     /// Changes the availability of a node.
     pub async fn set_availability(&self, node: NodeId, availability: Availability) -> Result<()> {
         let number = objects::Availability::from(availability).into();
-        self.update_node(node, |spec| spec.availability = number)
-            .await
+        self.update_node(node, |spec| spec.availability = number).await
     }
 }
 

@@ -115,9 +115,7 @@ fn node(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
             world.remove_node(id);
         }
         ["abandon", name, volume] => world.edit_cluster(|cluster| {
-            cluster
-                .lost_volumes
-                .retain(|lost| lost.hostname != *name || lost.name != *volume);
+            cluster.lost_volumes.retain(|lost| lost.hostname != *name || lost.name != *volume);
         }),
         ["drain", name] => set_availability(world, name, Availability::Drain)?,
         ["pause", name] => set_availability(world, name, Availability::Pause)?,
@@ -176,10 +174,7 @@ fn node_named(world: &World, name: &str) -> anyhow::Result<NodeId> {
 fn service(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
     match words {
         ["create", name, flags @ ..] => {
-            let mut spec = ServiceSpec {
-                name: (*name).to_owned(),
-                ..ServiceSpec::default()
-            };
+            let mut spec = ServiceSpec { name: (*name).to_owned(), ..ServiceSpec::default() };
             service_flags::apply(&mut spec, &["--image", "v1"])?;
             service_flags::apply(&mut spec, flags)?;
             world.create_service(spec)?;
@@ -203,10 +198,7 @@ fn service(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
         }
         ["promote", name, flags @ ..] => {
             let id = service_named(world, name)?;
-            ensure!(
-                world.promote_service(id, flags == ["--all"]),
-                "no step of {name} can end"
-            );
+            ensure!(world.promote_service(id, flags == ["--all"]), "no step of {name} can end");
         }
         ["rebalance", name] => world.rebalance_service(service_named(world, name)?),
         ["load", name, cpus] => {
@@ -241,8 +233,6 @@ fn running_task(world: &World, name: &str) -> anyhow::Result<TaskId> {
             && task.spec.container.image.starts_with(image)
     };
     let state = world.state();
-    let task = state
-        .tasks()
-        .find(|task| runs(task) && tables::display_name(state, task) == name);
+    let task = state.tasks().find(|task| runs(task) && tables::display_name(state, task) == name);
     Ok(task.with_context(|| format!("no running task {name}"))?.id)
 }

@@ -36,10 +36,7 @@ impl SimExecutor {
     /// Creates an executor without containers.
     #[must_use]
     pub fn new(hostname: &str) -> Self {
-        Self {
-            hostname: hostname.to_owned(),
-            containers: Arc::default(),
-        }
+        Self { hostname: hostname.to_owned(), containers: Arc::default() }
     }
 
     /// An engine with these containers and without networks.
@@ -61,25 +58,18 @@ impl SimExecutor {
     /// Ends a running container with an exit code.
     pub fn end(&self, task: TaskId, code: i32) {
         if let Some(ended) = self.lock().get(&task).and_then(|it| it.ended.as_ref()) {
-            ended.send_replace(Some(Exit {
-                code,
-                reason: String::new(),
-            }));
+            ended.send_replace(Some(Exit { code, reason: String::new() }));
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, Container>> {
-        self.containers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Container {
     fn is_running(&self) -> bool {
-        self.ended
-            .as_ref()
-            .is_some_and(|ended| ended.borrow().is_none())
+        self.ended.as_ref().is_some_and(|ended| ended.borrow().is_none())
     }
 }
 
@@ -99,19 +89,13 @@ impl SimulatedExecutor for SimExecutor {
     }
 
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
-        Arc::new(SimController {
-            machine: self.clone(),
-            task: task.id,
-        })
+        Arc::new(SimController { machine: self.clone(), task: task.id })
     }
 
     /// Each container uses half of a CPU.
     fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
         let containers = self.lock();
-        containers
-            .iter()
-            .map(|(task, it)| (*task, it.created_at.elapsed() / 2))
-            .collect()
+        containers.iter().map(|(task, it)| (*task, it.created_at.elapsed() / 2)).collect()
     }
 
     fn retain(&self, known: &BTreeSet<TaskId>) {
@@ -152,9 +136,7 @@ impl Controller for SimController {
         let container = containers
             .get_mut(&self.task)
             .ok_or_else(|| Error::Fatal("the container is gone".to_owned()))?;
-        container
-            .ended
-            .get_or_insert_with(|| watch::Sender::new(None));
+        container.ended.get_or_insert_with(|| watch::Sender::new(None));
         Ok(())
     }
 
@@ -165,11 +147,7 @@ impl Controller for SimController {
             let container = containers.get(&self.task).and_then(|it| it.ended.as_ref());
             container.ok_or_else(gone)?.subscribe()
         };
-        let exit = ended
-            .wait_for(Option::is_some)
-            .await
-            .map_err(|_| gone())?
-            .clone();
+        let exit = ended.wait_for(Option::is_some).await.map_err(|_| gone())?.clone();
         exit.ok_or_else(gone)
     }
 

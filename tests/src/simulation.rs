@@ -189,9 +189,7 @@ impl Simulation {
             own_images: None,
             system: self.system.clone(),
         };
-        let manager = Manager::start(parts, begin)
-            .await
-            .expect("the disk is intact");
+        let manager = Manager::start(parts, begin).await.expect("the disk is intact");
         let serving = network::serve(manager.routes(), incoming);
         manager.tasks().spawn("services for other nodes", serving);
         machine.running = Some((Arc::new(manager), port));
@@ -248,8 +246,7 @@ impl Simulation {
 
     /// Waits for a leader and returns its index.
     pub async fn wait_for_leader(&self) -> usize {
-        self.until("there is a leader", |it| it.leader().is_some())
-            .await;
+        self.until("there is a leader", |it| it.leader().is_some()).await;
         self.leader().expect("nothing happened since")
     }
 

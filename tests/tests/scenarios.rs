@@ -48,17 +48,9 @@ fn scenarios_match_golden_files() {
 /// The first different line and its context.
 fn difference(script: &Path, expected: &str, shown: &str) -> String {
     let pairs = expected.lines().zip(shown.lines());
-    let same = pairs
-        .take_while(|(expected, shown)| expected == shown)
-        .count();
+    let same = pairs.take_while(|(expected, shown)| expected == shown).count();
     let from = same.saturating_sub(3);
-    let part = |text: &str| {
-        text.lines()
-            .skip(from)
-            .take(8)
-            .collect::<Vec<_>>()
-            .join("\n")
-    };
+    let part = |text: &str| text.lines().skip(from).take(8).collect::<Vec<_>>().join("\n");
     format!(
         "{}: line {}\n--- expected\n{}\n--- shown\n{}",
         script.display(),

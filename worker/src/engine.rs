@@ -134,13 +134,7 @@ impl Engine {
         Ok(Self {
             executor: Arc::new(executor.clone()),
             networks: networks.clone(),
-            containers: Some(ContainerParts {
-                executor,
-                local,
-                builder,
-                plugins,
-                networks,
-            }),
+            containers: Some(ContainerParts { executor, local, builder, plugins, networks }),
         })
     }
 
@@ -172,8 +166,7 @@ impl Engine {
         }
         let node = machine_node(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default());
         let node = node.unwrap_or_else(|| NodeId::generate(&mut OsRandom));
-        self.networks
-            .set_node_addresses(node, Vec::new(), MANAGER_PORT_DEFAULT);
+        self.networks.set_node_addresses(node, Vec::new(), MANAGER_PORT_DEFAULT);
     }
 
     /// Continues with the containers of a machine that is in no swarm.
@@ -197,8 +190,7 @@ impl Engine {
         manager_port: u16,
         state: &Files,
     ) {
-        self.networks
-            .set_node_addresses(node, data_path, manager_port);
+        self.networks.set_node_addresses(node, data_path, manager_port);
         if let Some(endpoints) = agent::saved_endpoints(state) {
             self.networks.set_endpoints(Arc::new(endpoints));
         }

@@ -40,16 +40,9 @@ impl Images {
         let registry = Client::new(registries);
         let puller = ImagePuller::new(store.clone(), registry.clone(), Some(peers));
         let disk = dir.to_owned();
-        let copying = puller
-            .clone()
-            .keep_copies(move || host_check::disk::shortage(&disk));
+        let copying = puller.clone().keep_copies(move || host_check::disk::shortage(&disk));
         tasks.spawn_endless("copying images", copying);
-        Ok(Self {
-            puller,
-            permissions: ImagePermissions::default(),
-            store,
-            registry,
-        })
+        Ok(Self { puller, permissions: ImagePermissions::default(), store, registry })
     }
 
     /// Client of container registries.

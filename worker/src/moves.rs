@@ -51,10 +51,7 @@ impl VolumeMoves {
         Self {
             node,
             volumes: volumes.clone(),
-            executor: engine
-                .containers
-                .as_ref()
-                .map(|parts| parts.executor.clone()),
+            executor: engine.containers.as_ref().map(|parts| parts.executor.clone()),
             notices,
             peers,
         }
@@ -91,9 +88,7 @@ impl VolumeMoves {
     /// The moves in the latest notice; `None` before the first one for this node.
     fn orders(&self) -> Option<Vec<MoveOrder>> {
         let notice = self.notices.borrow();
-        let notice = notice
-            .as_ref()
-            .filter(|notice| notice.node.id == self.node)?;
+        let notice = notice.as_ref().filter(|notice| notice.node.id == self.node)?;
         Some(notice.volume_moves.clone())
     }
 
@@ -115,9 +110,7 @@ impl VolumeMoves {
 
     /// Waits for the last phase of a move. `None` if the managers no longer know it.
     async fn decision(&self, id: u64) -> Option<MovePhase> {
-        let order = self.until(id, |order| {
-            order.is_none_or(|order| order.phase.is_decided())
-        });
+        let order = self.until(id, |order| order.is_none_or(|order| order.phase.is_decided()));
         Some(order.await?.phase)
     }
 
@@ -145,9 +138,7 @@ impl VolumeMoves {
             match blocking(settle).await {
                 Ok(()) => {
                     tracing::info!(volumes = ?order.volumes, is_switched, "move of volumes ended");
-                    return self
-                        .volumes
-                        .report_move(id, |report| report.step = MoveStep::Finished);
+                    return self.volumes.report_move(id, |report| report.step = MoveStep::Finished);
                 }
                 Err(error) if error.is_temporary() => tokio::time::sleep(BUSY_PAUSE).await,
                 Err(error) => {

@@ -62,9 +62,7 @@ impl Worker {
     /// Starts a worker. It resumes the recorded tasks, with or without managers.
     #[must_use]
     pub fn start(parts: Parts) -> Self {
-        let Engine {
-            executor, networks, ..
-        } = parts.engine;
+        let Engine { executor, networks, .. } = parts.engine;
         networks.set_node_addresses(parts.node_id, parts.data_path, parts.manager_port);
         let agent = Agent::new(agent::Options {
             node_id: parts.node_id,
@@ -85,9 +83,7 @@ impl Worker {
         });
         let (tasks, leaving) = (TaskGroup::default(), agent.leaving());
         let running = agent.run(tasks.stopping());
-        tasks.spawn("agent", async move {
-            running.await.map_err(|error| failure::chain(&error))
-        });
+        tasks.spawn("agent", async move { running.await.map_err(|error| failure::chain(&error)) });
         Self { tasks, leaving }
     }
 

@@ -32,38 +32,17 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-syntax", &["swarm-types"]),
     ("swarm-compose", &["swarm-types", "swarm-syntax"]),
     ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
-    (
-        "swarm-selection",
-        &["swarm-types", "swarm-syntax", "swarm-dockerfile"],
-    ),
+    ("swarm-selection", &["swarm-types", "swarm-syntax", "swarm-dockerfile"]),
     ("swarm-identity", &["swarm-types", "swarm-files"]),
-    (
-        "swarm-transport",
-        &["swarm-types", "swarm-identity", "swarm-background"],
-    ),
-    (
-        "swarm-raft",
-        &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"],
-    ),
+    ("swarm-transport", &["swarm-types", "swarm-identity", "swarm-background"]),
+    ("swarm-raft", &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"]),
     ("swarm-store", &["swarm-types", "swarm-proto"]),
     ("swarm-allocator", &["swarm-types", "swarm-store"]),
-    (
-        "swarm-scheduler",
-        &["swarm-types", "swarm-store", "swarm-template"],
-    ),
+    ("swarm-scheduler", &["swarm-types", "swarm-store", "swarm-template"]),
     // An automatic rollback asks the scheduler whether its tasks would find a node.
-    (
-        "swarm-orchestrator",
-        &["swarm-types", "swarm-store", "swarm-scheduler"],
-    ),
-    (
-        "swarm-executor",
-        &["swarm-types", "swarm-seal", "swarm-failure"],
-    ),
-    (
-        "swarm-archive",
-        &["swarm-this-process", "swarm-oci", "swarm-files"],
-    ),
+    ("swarm-orchestrator", &["swarm-types", "swarm-store", "swarm-scheduler"]),
+    ("swarm-executor", &["swarm-types", "swarm-seal", "swarm-failure"]),
+    ("swarm-archive", &["swarm-this-process", "swarm-oci", "swarm-files"]),
     ("swarm-tls-client", &[]),
     (
         "swarm-registry",
@@ -111,33 +90,15 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ),
     ("swarm-tunnel", &["swarm-types", "swarm-failure"]),
     ("swarm-nft", &[]),
-    (
-        "swarm-datapath-client",
-        &[
-            "swarm-types",
-            "swarm-tunnel",
-            "swarm-fd-socket",
-            "swarm-failure",
-        ],
-    ),
+    ("swarm-datapath-client", &["swarm-types", "swarm-tunnel", "swarm-fd-socket", "swarm-failure"]),
     (
         "swarm-datapath",
-        &[
-            "swarm-types",
-            "swarm-datapath-client",
-            "swarm-tunnel",
-            "swarm-fd-socket",
-        ],
+        &["swarm-types", "swarm-datapath-client", "swarm-tunnel", "swarm-fd-socket"],
     ),
     ("swarm-proxy-client", &["swarm-fd-socket", "swarm-failure"]),
     (
         "swarm-proxy",
-        &[
-            "swarm-proxy-client",
-            "swarm-fd-socket",
-            "swarm-failure",
-            "swarm-tls-client",
-        ],
+        &["swarm-proxy-client", "swarm-fd-socket", "swarm-failure", "swarm-tls-client"],
     ),
     // One crate for each side of a node; the others are shared ground.
     (
@@ -220,10 +181,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-selection",
         ],
     ),
-    (
-        "swarm-dashboard",
-        &["swarm-types", "swarm-proto", "swarm-syntax"],
-    ),
+    ("swarm-dashboard", &["swarm-types", "swarm-proto", "swarm-syntax"]),
 ];
 
 /// The third-party crates that a pure crate may use.
@@ -246,14 +204,8 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
     ("swarm-syntax", &["serde_json"]),
     ("swarm-selection", &["regex-lite", "thiserror"]),
-    (
-        "swarm-docker-wire",
-        &["base64", "ipnet", "serde", "serde_json", "thiserror"],
-    ),
-    (
-        "swarm-compose",
-        &["granit-parser", "indexmap", "ipnet", "serde_json", "strsim"],
-    ),
+    ("swarm-docker-wire", &["base64", "ipnet", "serde", "serde_json", "thiserror"]),
+    ("swarm-compose", &["granit-parser", "indexmap", "ipnet", "serde_json", "strsim"]),
     ("swarm-dockerfile", &["serde_json", "thiserror"]),
     // Neither tokio nor tonic.
     (
@@ -279,18 +231,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ("swarm-scheduler", &[]),
     // The time zones are part of the program.
     ("swarm-orchestrator", &["croner", "jiff"]),
-    (
-        "swarm-store",
-        &[
-            "arc-swap",
-            "imbl",
-            "ipnet",
-            "prost",
-            "thiserror",
-            "tokio",
-            "tracing",
-        ],
-    ),
+    ("swarm-store", &["arc-swap", "imbl", "ipnet", "prost", "thiserror", "tokio", "tracing"]),
 ];
 
 /// Expressions that product code must not contain.
@@ -357,12 +298,7 @@ const BANS: &[Ban] = &[
     },
     Ban {
         reason: "the agent uses the clock and the random source of its `System`, which tests simulate",
-        expressions: &[
-            "SystemTime",
-            "Timestamp::now",
-            "OsRandom",
-            "failure::random",
-        ],
+        expressions: &["SystemTime", "Timestamp::now", "OsRandom", "failure::random"],
         within: &["worker/agent", "worker/executor"],
         except: &[],
     },
@@ -403,9 +339,7 @@ pub(crate) fn check_source(name: &str, text: &str, problems: &mut Vec<String>) {
     let is_test = ["tests/", "examples/", "benches/", "xtask/"]
         .iter()
         .any(|directory| name.starts_with(directory) || name.contains(&format!("/{directory}")))
-        || ["tests.rs", "testing.rs", "fixture.rs"]
-            .iter()
-            .any(|file| name.ends_with(file));
+        || ["tests.rs", "testing.rs", "fixture.rs"].iter().any(|file| name.ends_with(file));
     if is_test {
         return;
     }
@@ -441,16 +375,12 @@ pub(crate) fn check_dependencies(packages: &[Package], problems: &mut Vec<String
                 sides,
                 [Some("manager"), Some("worker")] | [Some("worker"), Some("manager")]
             ) {
-                problems.push(format!(
-                    "{name} uses {used}: managers and workers are separate"
-                ));
+                problems.push(format!("{name} uses {used}: managers and workers are separate"));
             }
             let is_allowed =
                 directory == MACHINE_API || (&*package.directory, &**directory) == STREAMS;
             if matches!(sides, [Some("api" | "ctl"), Some("worker")]) && !is_allowed {
-                problems.push(format!(
-                    "{name} uses {used}: front ends only call {MACHINE_API}"
-                ));
+                problems.push(format!("{name} uses {used}: front ends only call {MACHINE_API}"));
             }
         }
         let internal: Vec<&String> = package.internal.iter().map(|(_, name)| name).collect();
@@ -517,10 +447,7 @@ mod tests {
         };
         let agent = ("worker/agent".to_owned(), "swarm-agent".to_owned());
         let packages = [
-            Package {
-                internal: vec![agent],
-                ..package("swarm-dispatcher", "manager/dispatcher")
-            },
+            Package { internal: vec![agent], ..package("swarm-dispatcher", "manager/dispatcher") },
             Package {
                 external: vec!["tokio".to_owned()],
                 ..package("swarm-scheduler", "manager/scheduler")

@@ -49,10 +49,7 @@ impl Compiler {
             return Ok(compiler);
         }
         let directory = dist::target_directory()?.join(DIRECTORY);
-        eprintln!(
-            "Unpacking Debian's Rust compiler for ARM in {}",
-            directory.display()
-        );
+        eprintln!("Unpacking Debian's Rust compiler for ARM in {}", directory.display());
         unpack(&directory).with_context(|| {
             format!("failed to get Debian's compiler for ARM: run `rustup target add {TARGET}`")
         })?;
@@ -95,11 +92,7 @@ fn unpack(directory: &Path) -> Result<()> {
     for entry in std::fs::read_dir(&downloads)? {
         let package = entry?.path();
         if package.extension() == Some("deb".as_ref()) {
-            build::run(
-                Command::new("dpkg-deb")
-                    .arg("-x")
-                    .args([&package, directory]),
-            )?;
+            build::run(Command::new("dpkg-deb").arg("-x").args([&package, directory]))?;
         }
     }
     std::fs::remove_dir_all(state)?;

@@ -11,8 +11,6 @@ pub(crate) fn run_all(options: &[&str]) -> Result<()> {
     packages::install(packages::BENCH);
     let programs = build::benchmarks()?;
     build::run(
-        Command::new(programs.join("swarm-bench"))
-            .args(options)
-            .env(build::BIN_DIR_VAR, programs),
+        Command::new(programs.join("swarm-bench")).args(options).env(build::BIN_DIR_VAR, programs),
     )
 }

@@ -24,12 +24,7 @@ const PROGRAM_PACKAGES: [&str; 7] = [
 /// Environment variables that cargo sets for the programs it runs, such as xtask. Build scripts
 /// depend on some of them: if another cargo inherited them, it would rebuild `ring` and everything
 /// that uses it, and so would the next `cargo build` from a shell.
-const CARGO_VARS: [&str; 4] = [
-    "CARGO_PKG_",
-    "CARGO_MANIFEST_",
-    "CARGO_CRATE_",
-    "CARGO_BIN_",
-];
+const CARGO_VARS: [&str; 4] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_", "CARGO_BIN_"];
 
 /// The directory of the programs, for the tests and the benchmarks. `swarm-harness` reads it.
 pub(crate) const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
@@ -145,9 +140,7 @@ pub(crate) fn cargo(subcommand: &str) -> Command {
 
 fn is_cargo_var(name: &OsStr) -> bool {
     let name = name.as_encoded_bytes();
-    CARGO_VARS
-        .iter()
-        .any(|prefix| name.starts_with(prefix.as_bytes()))
+    CARGO_VARS.iter().any(|prefix| name.starts_with(prefix.as_bytes()))
 }
 
 /// A cargo command that [`executables`] can run.
@@ -174,14 +167,9 @@ fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> 
         build.env("CARGO_TERM_PROGRESS_WHEN", "always");
         build.env("CARGO_TERM_PROGRESS_WIDTH", "80");
     }
-    let mut child = build
-        .stdout(Stdio::piped())
-        .spawn()
-        .with_context(|| format!("failed to run {build:?}"))?;
-    let progress = child
-        .stderr
-        .take()
-        .map(|stderr| std::thread::spawn(|| show_progress(stderr)));
+    let mut child =
+        build.stdout(Stdio::piped()).spawn().with_context(|| format!("failed to run {build:?}"))?;
+    let progress = child.stderr.take().map(|stderr| std::thread::spawn(|| show_progress(stderr)));
     let mut found = Vec::new();
     // A library and its unit tests give the same warnings.
     let mut warnings = HashSet::new();
@@ -190,11 +178,7 @@ fn build_with_messages(build: &mut Command) -> Result<(Vec<Executable>, usize)> 
         if let Some(text) = message["message"]["rendered"].as_str()
             && warnings.insert(text.to_owned())
         {
-            let clear = if std::io::stderr().is_terminal() {
-                CLEAR_LINE
-            } else {
-                ""
-            };
+            let clear = if std::io::stderr().is_terminal() { CLEAR_LINE } else { "" };
             eprintln!("{clear}{text}");
         }
         found.extend(executable(&message));
@@ -266,19 +250,14 @@ fn show_progress(stderr: impl Read) {
 
 /// The numbers in `Building [====>    ] 123/335: tokio, ring`.
 fn progress(line: &str) -> Option<(u32, u32)> {
-    let (_, numbers) = line
-        .trim_start()
-        .strip_prefix("Building [")?
-        .split_once("] ")?;
+    let (_, numbers) = line.trim_start().strip_prefix("Building [")?.split_once("] ")?;
     let (done, total) = numbers.split(':').next()?.split_once('/')?;
     Some((done.trim().parse().ok()?, total.parse().ok()?))
 }
 
 /// Runs a command and fails if it does.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let status = command
-        .status()
-        .with_context(|| format!("failed to run {command:?}"))?;
+    let status = command.status().with_context(|| format!("failed to run {command:?}"))?;
     if !status.success() {
         bail!("{command:?} failed: {status}");
     }
@@ -314,17 +293,11 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("xtask-fresh-{}", std::process::id()));
         std::fs::create_dir_all(dir.join("src")).unwrap();
         let write = |file: &str, text: &str| std::fs::write(dir.join(file), text).unwrap();
-        write(
-            "Cargo.toml",
-            "[package]\nname = \"fresh\"\nedition = \"2024\"\n[workspace]\n",
-        );
+        write("Cargo.toml", "[package]\nname = \"fresh\"\nedition = \"2024\"\n[workspace]\n");
         write("src/lib.rs", "");
         let mut script = String::from("fn main() {\n");
         for variable in ["CARGO_PKG_NAME", "CARGO_MANIFEST_DIR"] {
-            assert!(
-                std::env::var_os(variable).is_some(),
-                "cargo sets {variable}"
-            );
+            assert!(std::env::var_os(variable).is_some(), "cargo sets {variable}");
             script += &format!("    println!(\"cargo:rerun-if-env-changed={variable}\");\n");
         }
         write("build.rs", &(script + "}\n"));

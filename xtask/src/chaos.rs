@@ -11,8 +11,6 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::install(packages::CHAOS);
     let programs = build::programs_with("swarm-chaos")?;
     build::run(
-        Command::new(programs.join("swarm-chaos"))
-            .args(options)
-            .env(build::BIN_DIR_VAR, programs),
+        Command::new(programs.join("swarm-chaos")).args(options).env(build::BIN_DIR_VAR, programs),
     )
 }

@@ -26,11 +26,7 @@ pub(crate) fn add(crates: &mut BTreeMap<String, Crate>, name: &str, text: &str) 
     let Some((directory, file)) = name.split_once("/src/") else {
         return;
     };
-    let mut module: Module = file
-        .trim_end_matches(".rs")
-        .split('/')
-        .map(str::to_owned)
-        .collect();
+    let mut module: Module = file.trim_end_matches(".rs").split('/').map(str::to_owned).collect();
     if matches!(file, "lib.rs" | "main.rs") {
         module.clear();
     }
@@ -46,28 +42,15 @@ pub(crate) fn add(crates: &mut BTreeMap<String, Crate>, name: &str, text: &str) 
 pub(crate) fn check(directory: &str, members: &Crate, problems: &mut Vec<String>) {
     let mut uses: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
     for (module, source) in &members.modules {
-        let targets = source
-            .paths
-            .iter()
-            .filter_map(|path| members.resolve(module, path, 0));
-        uses.insert(
-            module,
-            targets
-                .filter(|target| !module.starts_with(target))
-                .collect(),
-        );
+        let targets = source.paths.iter().filter_map(|path| members.resolve(module, path, 0));
+        uses.insert(module, targets.filter(|target| !module.starts_with(target)).collect());
     }
-    let reach: BTreeMap<&Module, BTreeSet<&Module>> = uses
-        .keys()
-        .map(|module| (*module, reachable(&uses, module)))
-        .collect();
+    let reach: BTreeMap<&Module, BTreeSet<&Module>> =
+        uses.keys().map(|module| (*module, reachable(&uses, module))).collect();
     let mut seen = BTreeSet::new();
     for (module, reached) in &reach {
-        let circle: BTreeSet<&Module> = reached
-            .iter()
-            .copied()
-            .filter(|other| reach[other].contains(module))
-            .collect();
+        let circle: BTreeSet<&Module> =
+            reached.iter().copied().filter(|other| reach[other].contains(module)).collect();
         if circle.len() > CIRCLE_FILES_MAX && seen.insert(circle.clone()) {
             let names: Vec<String> = circle.iter().map(|module| module.join("/")).collect();
             problems.push(format!(
@@ -88,12 +71,7 @@ fn reachable<'a>(
     let mut found = BTreeSet::new();
     let mut next = vec![from];
     while let Some(module) = next.pop() {
-        next.extend(
-            uses[module]
-                .iter()
-                .copied()
-                .filter(|used| found.insert(*used)),
-        );
+        next.extend(uses[module].iter().copied().filter(|used| found.insert(*used)));
     }
     found
 }
@@ -175,12 +153,10 @@ impl Source {
 /// The paths with at least two parts in a piece of code.
 fn used_paths(code: &str) -> impl Iterator<Item = Vec<String>> {
     let words = code.split(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | ':')));
-    words
-        .filter(|word| word.contains("::") && !word.starts_with(':'))
-        .map(|word| {
-            let parts = word.trim_end_matches(':').split("::");
-            parts.map(str::to_owned).collect()
-        })
+    words.filter(|word| word.contains("::") && !word.starts_with(':')).map(|word| {
+        let parts = word.trim_end_matches(':').split("::");
+        parts.map(str::to_owned).collect()
+    })
 }
 
 /// The paths of a `use` declaration: `a::{b, c::d}` has two.
@@ -189,12 +165,8 @@ fn expand(tree: &str) -> Vec<Vec<String>> {
         let parts = tree.trim().split("::");
         return vec![parts.map(|part| part.trim().to_owned()).collect()];
     };
-    let prefix: Vec<String> = prefix
-        .trim()
-        .split("::")
-        .filter(|it| !it.is_empty())
-        .map(str::to_owned)
-        .collect();
+    let prefix: Vec<String> =
+        prefix.trim().split("::").filter(|it| !it.is_empty()).map(str::to_owned).collect();
     let mut depth = 0;
     group[..group.rfind('}').unwrap_or(group.len())]
         .split(|c| {
@@ -244,10 +216,7 @@ mod tests {
         let children = ["a", "b", "c", "d"].map(|name| (format!("p/{name}.rs"), "use super::P;\n"));
         let mut files = vec![
             ("p.rs", "use a::f; fn g() { b::f(); c::f(); d::f() }\n"),
-            (
-                "q.rs",
-                "// crate::p::P\n#[cfg(test)]\nmod tests { use crate::p::P; }\n",
-            ),
+            ("q.rs", "// crate::p::P\n#[cfg(test)]\nmod tests { use crate::p::P; }\n"),
         ];
         files.extend(children.iter().map(|(name, text)| (name.as_str(), *text)));
         assert_eq!(problems(&files), [""; 0]);

@@ -23,13 +23,7 @@ use crate::{arm, packages};
 use tree::Layout;
 
 /// The packages and programs that a node needs.
-const PROGRAMS: [&str; 5] = [
-    "swarmd",
-    "swarmctl",
-    "swarm-shim",
-    "swarm-datapath",
-    "swarm-proxy",
-];
+const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
 
 /// The programs that only the demo needs, and their packages.
 const DEMO_PROGRAMS: [&str; 3] = ["demo", "node-init", "web"];
@@ -185,10 +179,7 @@ fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
 /// Builds the archive for ARM like `dist aarch64 --archive`, and returns its path. Its checksum is
 /// next to it.
 pub(crate) fn arm_archive() -> Result<PathBuf> {
-    let release = Release {
-        is_archive_only: true,
-        ..Release::new("aarch64")?
-    };
+    let release = Release { is_archive_only: true, ..Release::new("aarch64")? };
     packages::install(packages::ARCHIVE);
     if release.is_cross_build() {
         packages::install(packages::AARCH64);
@@ -201,10 +192,7 @@ pub(crate) fn arm_archive() -> Result<PathBuf> {
 /// Builds a Debian package from the programs of the tests. Packs it without compression, which an
 /// emulated machine would spend minutes on.
 pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf> {
-    let release = Release {
-        compression: 0,
-        ..Release::new(std::env::consts::ARCH)?
-    };
+    let release = Release { compression: 0, ..Release::new(std::env::consts::ARCH)? };
     let files = directory.join("files");
     if files.exists() {
         std::fs::remove_dir_all(&files)?;
@@ -231,15 +219,9 @@ fn check_package(files: &[PathBuf]) -> Result<()> {
         eprintln!("skipped: checking the Debian package needs lintian: {error}");
         return Ok(());
     }
-    let packages = files
-        .iter()
-        .filter(|file| file.extension() == Some("deb".as_ref()));
+    let packages = files.iter().filter(|file| file.extension() == Some("deb".as_ref()));
     let mut lintian = Command::new("lintian");
-    build::run(
-        lintian
-            .args(["--allow-root", "--fail-on", "error,warning"])
-            .args(packages),
-    )
+    build::run(lintian.args(["--allow-root", "--fail-on", "error,warning"]).args(packages))
 }
 
 /// Builds the programs and returns their directory.
@@ -300,11 +282,7 @@ fn release_time() -> Result<u64> {
 /// Packs the programs in a directory. Returns the created files.
 fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf>> {
     remove_previous(output, release)?;
-    let Release {
-        version,
-        architecture,
-        ..
-    } = release;
+    let Release { version, architecture, .. } = release;
     let name = format!("{NAME}-{version}-{architecture}");
     let temporary = output.join(format!("{name}-temporary"));
     let stripped = temporary.join("programs");
@@ -315,11 +293,7 @@ fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf
     tree::write(&archive.join("root"), &stripped, &Layout::LOCAL, release)?;
     for (from, to, mode) in [
         ("deploy/openrc/swarmd", "root/etc/init.d/swarmd", 0o755),
-        (
-            "deploy/openrc/swarmd.logrotate",
-            "root/etc/logrotate.d/swarmd",
-            0o644,
-        ),
+        ("deploy/openrc/swarmd.logrotate", "root/etc/logrotate.d/swarmd", 0o644),
     ] {
         tree::copy(from, &archive.join(to), mode)?;
     }
@@ -366,10 +340,7 @@ fn add_demo(programs: &Path, archive: &Path, release: &Release) -> Result<()> {
 /// Removes earlier results for the same architecture.
 fn remove_previous(output: &Path, release: &Release) -> Result<()> {
     std::fs::create_dir_all(output).with_context(|| output.display().to_string())?;
-    let architectures = [
-        release.architecture.as_str(),
-        release.debian_architecture()?,
-    ];
+    let architectures = [release.architecture.as_str(), release.debian_architecture()?];
     for entry in std::fs::read_dir(output)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -439,9 +410,7 @@ fn write_checksum(file: &Path) -> Result<()> {
 
 /// Runs a command and returns its standard output.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("failed to run {command:?}"))?;
+    let output = command.output().with_context(|| format!("failed to run {command:?}"))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
         anyhow::bail!("{command:?} failed: {}", error.trim());
@@ -449,10 +418,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "programs are far below 2^52 bytes"
-)]
+#[expect(clippy::cast_precision_loss, reason = "programs are far below 2^52 bytes")]
 fn megabytes(bytes: u64) -> f64 {
     bytes as f64 / 1e6
 }

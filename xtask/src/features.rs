@@ -191,10 +191,7 @@ fn packages<'a>(metadata: &'a Value) -> Option<Vec<Package<'a>>> {
     let all = metadata["packages"].as_array()?;
     let members = metadata["workspace_members"].as_array()?;
     let nodes = metadata["resolve"]["nodes"].as_array()?;
-    let index = all
-        .iter()
-        .enumerate()
-        .map(|(at, it)| (it["id"].as_str(), at));
+    let index = all.iter().enumerate().map(|(at, it)| (it["id"].as_str(), at));
     let index: HashMap<Option<&str>, usize> = index.collect();
     let nodes = nodes.iter().map(|node| (node["id"].as_str(), node));
     let nodes: HashMap<Option<&str>, &Value> = nodes.collect();
@@ -292,14 +289,8 @@ mod tests {
         let one = package("swarm-one", &[(2, "", &["a"])]);
         let two = package("swarm-two", &[(2, "", &["b"])]);
         let found = problems(&[one, two, other()]);
-        assert!(
-            found.len() == 1 && found[0].contains("swarm-two"),
-            "{found:?}"
-        );
-        assert!(
-            found[0].contains("other again, without the features [\"a\"]"),
-            "{found:?}"
-        );
+        assert!(found.len() == 1 && found[0].contains("swarm-two"), "{found:?}");
+        assert!(found[0].contains("other again, without the features [\"a\"]"), "{found:?}");
 
         // Build scripts have their own copy.
         let one = package("swarm-one", &[(2, "build", &["a"])]);
@@ -309,17 +300,11 @@ mod tests {
         // Without and with its tests, a package uses the same.
         let one = package("swarm-one", &[(2, "", &["b"]), (2, "dev", &["a"])]);
         let found = problems(&[one, other(), other()]);
-        assert!(
-            found.len() == 1 && found[0].contains("swarm-one"),
-            "{found:?}"
-        );
+        assert!(found.len() == 1 && found[0].contains("swarm-one"), "{found:?}");
 
         // Through a feature of the dependency: `used/b`.
         let one = package("swarm-one", &[(2, "", &["c"])]);
         let two = package("swarm-two", &[(2, "", &["c"]), (3, "", &["b"])]);
-        assert_eq!(
-            problems(&[one, two, package("third", &[(3, "", &[])]), other()]),
-            [""; 0]
-        );
+        assert_eq!(problems(&[one, two, package("third", &[(3, "", &[])]), other()]), [""; 0]);
     }
 }

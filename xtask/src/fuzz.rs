@@ -39,14 +39,7 @@ pub(crate) fn fuzz(args: &[&str]) -> Result<()> {
         std::fs::create_dir_all(&new_inputs).with_context(|| new_inputs.display().to_string())?;
         run(Command::new("cargo")
             .current_dir(root())
-            .args([
-                "+nightly",
-                "fuzz",
-                "run",
-                "--fuzz-dir",
-                "tests/fuzz",
-                &target,
-            ])
+            .args(["+nightly", "fuzz", "run", "--fuzz-dir", "tests/fuzz", &target])
             .args([&new_inputs, &corpus])
             .args(["--", "-max_len=65536", "-timeout=10", "-rss_limit_mb=2048"])
             .arg(format!("-max_total_time={seconds}")))?;

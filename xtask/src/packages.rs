@@ -27,11 +27,8 @@ const BUSYBOX: Tool = Tool {
     purpose: "runs in the containers of the tests",
 };
 
-const CRUN: Tool = Tool {
-    program: "crun",
-    package: "crun",
-    purpose: "is compared with the container runtime",
-};
+const CRUN: Tool =
+    Tool { program: "crun", package: "crun", purpose: "is compared with the container runtime" };
 
 /// Ubuntu lacks these keys.
 const DEBIAN_KEYS: Tool = Tool {
@@ -40,23 +37,13 @@ const DEBIAN_KEYS: Tool = Tool {
     purpose: "verifies Docker's programs from Debian unstable",
 };
 
-const OPENSSL: Tool = Tool {
-    program: "openssl",
-    package: "openssl",
-    purpose: "creates and verifies certificates",
-};
+const OPENSSL: Tool =
+    Tool { program: "openssl", package: "openssl", purpose: "creates and verifies certificates" };
 
-const CURL: Tool = Tool {
-    program: "curl",
-    package: "curl",
-    purpose: "requests pages and metrics",
-};
+const CURL: Tool = Tool { program: "curl", package: "curl", purpose: "requests pages and metrics" };
 
-const PEBBLE: Tool = Tool {
-    program: "pebble",
-    package: "pebble",
-    purpose: "issues the certificates of routes",
-};
+const PEBBLE: Tool =
+    Tool { program: "pebble", package: "pebble", purpose: "issues the certificates of routes" };
 
 const CHROMIUM: Tool = Tool {
     program: "chromedriver",
@@ -76,16 +63,8 @@ pub(crate) const BENCH: &[Tool] = &[
     CURL,
     CHROMIUM,
     OPENSSL,
-    Tool {
-        program: "wrk",
-        package: "wrk",
-        purpose: "loads proxies with HTTP/1.1",
-    },
-    Tool {
-        program: "h2load",
-        package: "nghttp2-client",
-        purpose: "loads proxies with HTTP/2",
-    },
+    Tool { program: "wrk", package: "wrk", purpose: "loads proxies with HTTP/1.1" },
+    Tool { program: "h2load", package: "nghttp2-client", purpose: "loads proxies with HTTP/2" },
 ];
 
 /// The tools of `cargo xtask record`.
@@ -97,17 +76,11 @@ const NFT: Tool = Tool {
     purpose: "lists and changes firewall rules in tests",
 };
 
-const IPTABLES: Tool = Tool {
-    program: "iptables",
-    package: "iptables",
-    purpose: "is the firewall of nodes in tests",
-};
+const IPTABLES: Tool =
+    Tool { program: "iptables", package: "iptables", purpose: "is the firewall of nodes in tests" };
 
-const MKFS: Tool = Tool {
-    program: "mkfs.ext4",
-    package: "e2fsprogs",
-    purpose: "creates disks that tests fill",
-};
+const MKFS: Tool =
+    Tool { program: "mkfs.ext4", package: "e2fsprogs", purpose: "creates disks that tests fill" };
 
 /// The tools of `cargo xtask chaos`.
 pub(crate) const CHAOS: &[Tool] = &[IP, NFT, IPTABLES, MKFS, OPENSSL, CURL, PEBBLE];
@@ -124,17 +97,10 @@ const OBJCOPY: Tool = Tool {
     purpose: "separates debug information from programs",
 };
 
-const DPKG: Tool = Tool {
-    program: "dpkg-deb",
-    package: "dpkg",
-    purpose: "builds the Debian package",
-};
+const DPKG: Tool =
+    Tool { program: "dpkg-deb", package: "dpkg", purpose: "builds the Debian package" };
 
-const RPM: Tool = Tool {
-    program: "rpmbuild",
-    package: "rpm",
-    purpose: "builds the RPM package",
-};
+const RPM: Tool = Tool { program: "rpmbuild", package: "rpm", purpose: "builds the RPM package" };
 
 /// The tools of `cargo xtask vm`.
 pub(crate) const VM: &[Tool] = &[IP, BUSYBOX, MMDEBSTRAP, OBJCOPY, DPKG, OPENSSL, CURL];
@@ -147,11 +113,7 @@ pub(crate) const TEST: &[Tool] = &[
     NFT,
     IPTABLES,
     CRUN,
-    Tool {
-        program: "runc",
-        package: "runc",
-        purpose: "is compared with the container runtime",
-    },
+    Tool { program: "runc", package: "runc", purpose: "is compared with the container runtime" },
     OPENSSL,
     PEBBLE,
     CHROMIUM,
@@ -160,43 +122,19 @@ pub(crate) const TEST: &[Tool] = &[
         package: "libnss3-tools",
         purpose: "makes the browser trust pebble",
     },
-    Tool {
-        program: "dig",
-        package: "bind9-dnsutils",
-        purpose: "queries the DNS server",
-    },
-    Tool {
-        program: "tshark",
-        package: "tshark",
-        purpose: "decodes captured packets",
-    },
-    Tool {
-        program: "skopeo",
-        package: "skopeo",
-        purpose: "exchanges images with the swarm",
-    },
-    Tool {
-        program: "shellcheck",
-        package: "shellcheck",
-        purpose: "checks shell scripts",
-    },
+    Tool { program: "dig", package: "bind9-dnsutils", purpose: "queries the DNS server" },
+    Tool { program: "tshark", package: "tshark", purpose: "decodes captured packets" },
+    Tool { program: "skopeo", package: "skopeo", purpose: "exchanges images with the swarm" },
+    Tool { program: "shellcheck", package: "shellcheck", purpose: "checks shell scripts" },
     Tool {
         program: "sshd",
         package: "openssh-server",
         purpose: "connects swarmctl to another machine",
     },
     CURL,
-    Tool {
-        program: "script",
-        package: "bsdutils",
-        purpose: "runs commands in a terminal",
-    },
+    Tool { program: "script", package: "bsdutils", purpose: "runs commands in a terminal" },
     MKFS,
-    Tool {
-        program: "iptables",
-        package: "iptables",
-        purpose: "is the firewall of hosts in tests",
-    },
+    Tool { program: "iptables", package: "iptables", purpose: "is the firewall of hosts in tests" },
 ];
 
 /// The additional tools of `cargo xtask test --all`.
@@ -204,16 +142,8 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
     MMDEBSTRAP,
     OBJCOPY,
     RPM,
-    Tool {
-        program: "vagrant",
-        package: "vagrant-libvirt",
-        purpose: "validates the Vagrantfile",
-    },
-    Tool {
-        program: "cloud-init",
-        package: "cloud-init",
-        purpose: "validates user data",
-    },
+    Tool { program: "vagrant", package: "vagrant-libvirt", purpose: "validates the Vagrantfile" },
+    Tool { program: "cloud-init", package: "cloud-init", purpose: "validates user data" },
 ];
 
 /// The tools of `cargo xtask dist --archive`.
@@ -227,11 +157,7 @@ pub(crate) const DIST: &[Tool] = &[
     OBJCOPY,
     DPKG,
     RPM,
-    Tool {
-        program: "lintian",
-        package: "lintian",
-        purpose: "checks the Debian package",
-    },
+    Tool { program: "lintian", package: "lintian", purpose: "checks the Debian package" },
 ];
 
 const AARCH64_GCC: Tool = Tool {
@@ -276,11 +202,7 @@ pub(crate) fn install(tools: &[Tool]) {
         return;
     }
     let apt = |args: &[&str]| {
-        apt_get()
-            .args(args)
-            .stdout(Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success())
+        apt_get().args(args).stdout(Stdio::null()).status().is_ok_and(|status| status.success())
     };
     let install = |packages: &[&str]| {
         apt(&[&["install", "-y", "--no-install-recommends"], packages].concat())

@@ -55,19 +55,15 @@ pub(crate) fn run() -> Result<()> {
 ///
 /// Without animations (a reader who prefers reduced motion) the last screen is shown.
 fn render(lines: &[String]) -> String {
-    let starts: Vec<usize> = (0..lines.len())
-        .filter(|&row| row == 0 || lines[row].starts_with('['))
-        .collect();
+    let starts: Vec<usize> =
+        (0..lines.len()).filter(|&row| row == 0 || lines[row].starts_with('[')).collect();
     let mut scrolling = String::new();
     let mut text = String::new();
     for (step, &start) in starts.iter().enumerate() {
         let end = starts.get(step + 1).copied().unwrap_or(lines.len());
         let offset = end.saturating_sub(ROWS) as f64 * LINE_HEIGHT;
         let percent = step as f64 * 100.0 / starts.len() as f64;
-        let _ = write!(
-            scrolling,
-            "{percent:.2}%{{transform:translateY(-{offset}px)}}"
-        );
+        let _ = write!(scrolling, "{percent:.2}%{{transform:translateY(-{offset}px)}}");
         let delay = step as f64 * STEP_SECONDS;
         let _ = writeln!(text, r#"<g style="animation-delay:{delay}s">"#);
         for (row, line) in lines.iter().enumerate().take(end).skip(start) {
@@ -115,9 +111,7 @@ fn class(line: &str) -> &'static str {
 }
 
 fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 #[cfg(test)]

@@ -29,28 +29,19 @@ pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     errors.extend(compare::check("fields.txt", fields).err());
     let table = std::fs::read_to_string(root.join(FORMATS))?;
     let archives = files_in(&root.join(ARCHIVES))?;
-    let archives = archives
-        .iter()
-        .filter_map(|path| path.file_name()?.to_str());
+    let archives = archives.iter().filter_map(|path| path.file_name()?.to_str());
     let commits: Vec<&str> = archives.filter_map(commit).collect();
     for format in formats(&table) {
         let source = std::fs::read_to_string(root.join(format.path))
             .with_context(|| format!("{FORMATS}: {}", format.path))?;
-        errors.extend(
-            format
-                .check(&source, &commits)
-                .err()
-                .map(|it| it.to_string()),
-        );
+        errors.extend(format.check(&source, &commits).err().map(|it| it.to_string()));
     }
     Ok(())
 }
 
 /// The elements of a `.proto` file, each with its package and message.
 fn elements(text: &str) -> Vec<String> {
-    let code = text
-        .lines()
-        .map(|line| line.split("//").next().unwrap_or_default());
+    let code = text.lines().map(|line| line.split("//").next().unwrap_or_default());
     let code = code.collect::<Vec<_>>().join(" ");
     let (mut path, mut found) = (vec![], vec![]);
     for statement in code.split_inclusive([';', '{', '}']) {
@@ -77,9 +68,7 @@ fn elements(text: &str) -> Vec<String> {
 /// Names of the columns of lists that templates and JSON contain.
 fn columns(source: &str) -> impl Iterator<Item = &str> {
     let calls = source.split(['\n', ' ']).filter_map(|word| {
-        let call = word
-            .strip_prefix("shown(\"")
-            .or(word.strip_prefix("hidden(\""))?;
+        let call = word.strip_prefix("shown(\"").or(word.strip_prefix("hidden(\""))?;
         call.split('"').next()
     });
     calls.filter(|name| !name.is_empty())
@@ -100,12 +89,10 @@ fn formats(table: &str) -> impl Iterator<Item = StoredFormat<'_>> {
             return None;
         };
         let (constant, path) = constant.split_once("` in `")?;
-        let versions = versions
-            .split(", ")
-            .map(|version| match version.split_once(": ") {
-                Some((version, commit)) => (version, Some(commit)),
-                None => (version, None),
-            });
+        let versions = versions.split(", ").map(|version| match version.split_once(": ") {
+            Some((version, commit)) => (version, Some(commit)),
+            None => (version, None),
+        });
         Some(StoredFormat {
             constant: constant.trim_matches('`'),
             path: path.trim_matches('`'),
@@ -153,11 +140,7 @@ fn files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
     let paths = files_in(root)?.into_iter();
     let paths = paths.filter(|path| path.extension().is_some_and(|it| it == extension));
     let read = paths.map(|path| {
-        let name = path
-            .strip_prefix(root)
-            .unwrap_or(&path)
-            .display()
-            .to_string();
+        let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         Ok((name, std::fs::read_to_string(&path)?))
     });
     read.collect()
@@ -208,11 +191,7 @@ mod tests {
             "| data | constant | versions |\n|---|---|---|\n| a | `V` in `x.rs` | 1: abc, 2 |\n";
         let format = formats(table).next().unwrap();
         assert!(format.check("const V: u32 = 2;", &["abc"]).is_ok());
-        assert!(
-            format
-                .check("const V: &[u8; 2] = b\"a2\";", &["abc"])
-                .is_ok()
-        );
+        assert!(format.check("const V: &[u8; 2] = b\"a2\";", &["abc"]).is_ok());
         for (source, commits, expected) in [
             ("const V: u32 = 3;", vec!["abc"], "is 3: add this version"),
             ("const V: u32 = 2;", vec!["def"], "contains version 1"),

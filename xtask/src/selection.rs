@@ -147,9 +147,7 @@ fn source_files(directory: &Path) -> Result<Vec<PathBuf>> {
 /// The names of the test functions in a source file.
 fn tests(text: &str) -> impl Iterator<Item = &str> {
     let attributes = ["#[test]", "#[tokio::test"];
-    let starts = attributes
-        .into_iter()
-        .flat_map(move |it| text.match_indices(it));
+    let starts = attributes.into_iter().flat_map(move |it| text.match_indices(it));
     starts.filter_map(move |(start, _)| {
         let (_, function) = text[start..].split_once("fn ")?;
         function.split('(').next()

@@ -52,21 +52,13 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
 /// Separates `--all` from the arguments that select tests.
 fn split_size<'a>(arguments: &[&'a str]) -> (Size, Vec<&'a str>) {
     let (all, others): (Vec<&str>, _) = arguments.iter().partition(|word| **word == "--all");
-    let size = if all.is_empty() {
-        Size::Short
-    } else {
-        Size::Long
-    };
+    let size = if all.is_empty() { Size::Short } else { Size::Long };
     (size, others)
 }
 
 /// The line about what a short run has left out.
 fn omitted(slow_tests: usize, is_whole_workspace: bool) -> String {
-    let machines = if is_whole_workspace {
-        "the virtual machines, "
-    } else {
-        ""
-    };
+    let machines = if is_whole_workspace { "the virtual machines, " } else { "" };
     format!("`--all` adds {machines}more repetitions and {slow_tests} tests named `slow::`")
 }
 
@@ -86,18 +78,12 @@ fn build_and_install(selection: Option<&Selection<'_>>, size: Size) -> Result<Te
 fn build_all() -> Result<Tests> {
     check::rules()?;
     let built = build::checked_tests()?;
-    Ok(Tests {
-        swarm: Some(build::directory(&built)?),
-        programs: built,
-    })
+    Ok(Tests { swarm: Some(build::directory(&built)?), programs: built })
 }
 
 fn build_selected(selection: &Selection<'_>) -> Result<Tests> {
     let swarm = selection.uses_programs().then(build::programs);
-    Ok(Tests {
-        swarm: swarm.transpose()?,
-        programs: selection.build()?,
-    })
+    Ok(Tests { swarm: swarm.transpose()?, programs: selection.build()? })
 }
 
 /// The tests on virtual machines, or the reason why they cannot run here.

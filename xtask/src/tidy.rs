@@ -89,20 +89,13 @@ fn check_size(name: &str, bytes: u64, errors: &mut Vec<String>) {
 fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
     let first = text.lines().find(|line| !line.starts_with("#!["));
     if !first.is_some_and(|line| line.starts_with("//! ")) {
-        errors.push(format!(
-            "{name}: must start with a `//!` comment that describes the file"
-        ));
+        errors.push(format!("{name}: must start with a `//!` comment that describes the file"));
     }
     let lines = text.lines().count();
     if lines > FILE_LINES_MAX {
-        errors.push(format!(
-            "{name}: {lines} lines exceed the limit of {FILE_LINES_MAX}"
-        ));
+        errors.push(format!("{name}: {lines} lines exceed the limit of {FILE_LINES_MAX}"));
     }
-    if GENERIC_NAMES
-        .iter()
-        .any(|empty| name.ends_with(&format!("/{empty}")))
-    {
+    if GENERIC_NAMES.iter().any(|empty| name.ends_with(&format!("/{empty}"))) {
         errors.push(format!("{name}: the file name must describe the content"));
     }
     let fences = text.lines().map(str::trim_start).filter_map(|line| {
@@ -141,12 +134,10 @@ fn check_tests_run(name: &str, text: &str, manifest: &str, errors: &mut Vec<Stri
 /// Whether a line is a field of a struct expression that locks a watch channel.
 fn is_borrowing_field(line: &str) -> bool {
     let field = line.trim().strip_suffix(',');
-    field
-        .and_then(|it| it.split_once(": "))
-        .is_some_and(|(name, value)| {
-            let is_name = name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
-            is_name && (value.contains(".borrow()") || value.contains(".borrow_and_update()"))
-        })
+    field.and_then(|it| it.split_once(": ")).is_some_and(|(name, value)| {
+        let is_name = name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+        is_name && (value.contains(".borrow()") || value.contains(".borrow_and_update()"))
+    })
 }
 
 /// Checks that the files exist to which a document links or which it names in backticks.
@@ -161,11 +152,7 @@ fn check_doc(root: &Path, doc: &Path, text: &str, errors: &mut Vec<String>) {
             continue;
         }
         let mut missing = |path: &str| {
-            errors.push(format!(
-                "{}:{}: {path} does not exist",
-                doc.display(),
-                number + 1
-            ));
+            errors.push(format!("{}:{}: {path} does not exist", doc.display(), number + 1));
         };
         for word in line.split('`').skip(1).step_by(2) {
             let path = word.split_once("::").map_or(word, |(path, _)| path);
@@ -255,11 +242,7 @@ mod tests {
         let text = "see `xtask/src/nowhere.rs`, [this](nowhere.md) and [that](../README.md)";
         let doc = Path::new("docs/x.md");
         check_doc(&crate::build::root(), doc, text, &mut errors);
-        check_source(
-            "a/x.rs",
-            "//! Example.\n//!\n//! ```\n//! f();\n//! ```\n",
-            &mut errors,
-        );
+        check_source("a/x.rs", "//! Example.\n//!\n//! ```\n//! f();\n//! ```\n", &mut errors);
         let text = "//! Lock.\nScrape {\n    node: view.borrow().clone(),\n}";
         check_source("a/lock.rs", text, &mut errors);
         assert_eq!(errors.len(), 7, "{errors:#?}");

@@ -102,12 +102,7 @@ impl Tests {
             command.env(ARM_ARCHIVE_VAR, dist::arm_archive()?);
         }
         let directory = self.site.parent().context("the release has a directory")?;
-        build::run(
-            command
-                .arg("hosts")
-                .args([directory, &self.site])
-                .args(options),
-        )
+        build::run(command.arg("hosts").args([directory, &self.site]).args(options))
     }
 
     /// The command that runs the tests.

@@ -18,11 +18,7 @@ const WORDINGS: &[Wording] = &[
         instead: "the caller, another user, all nodes or no one",
     },
     Wording {
-        expressions: &[
-            "told",
-            "fn tell|say|hear|ask|obey|heed",
-            "fn tell_*|say_*|hear_*|ask_*",
-        ],
+        expressions: &["told", "fn tell|say|hear|ask|obey|heed", "fn tell_*|say_*|hear_*|ask_*"],
         reason: "components exchange messages",
         instead: "send, notify, report, receive, request or handle",
     },
@@ -42,11 +38,7 @@ const WORDINGS: &[Wording] = &[
         instead: "is not a valid",
     },
     Wording {
-        expressions: &[
-            "managers' group",
-            "hold|holds|held for dead|lost",
-            "who lives",
-        ],
+        expressions: &["managers' group", "hold|holds|held for dead|lost", "who lives"],
         reason: "Raft and failure detection have standard terms",
         instead: "Raft group, or considered dead",
     },
@@ -101,10 +93,8 @@ pub(crate) fn check(name: &str, text: &str, problems: &mut Vec<String>) {
         for (rest, wording) in EXPRESSIONS.get(word.text).into_iter().flatten() {
             let following = &words[index + 1..];
             if following.len() >= rest.len() && following.iter().zip(rest).all(matches) {
-                let expression: Vec<&str> = words[index..=index + rest.len()]
-                    .iter()
-                    .map(|word| word.text)
-                    .collect();
+                let expression: Vec<&str> =
+                    words[index..=index + rest.len()].iter().map(|word| word.text).collect();
                 problems.push(format!(
                     "{name}:{} contains \"{}\": {}; write: {}",
                     word.line,
@@ -117,10 +107,8 @@ pub(crate) fn check(name: &str, text: &str, problems: &mut Vec<String>) {
     }
     for (index, line) in text.lines().enumerate() {
         if let Some(citation) = line.split([' ', '(']).find(|word| is_citation(word)) {
-            problems.push(format!(
-                "{name}:{} cites {citation}: state the reason instead",
-                index + 1
-            ));
+            problems
+                .push(format!("{name}:{} cites {citation}: state the reason instead", index + 1));
         }
         let line = line.trim_start();
         let comment = line.strip_prefix("/// ").or(line.strip_prefix("//! "));
@@ -136,14 +124,9 @@ pub(crate) fn check(name: &str, text: &str, problems: &mut Vec<String>) {
 /// Whether a word cites a rule that is not in the repository: an S and two numbers.
 fn is_citation(word: &str) -> bool {
     let number = word.trim_end_matches([',', '.', ':', ';', ')']);
-    let parts = number
-        .strip_prefix('S')
-        .and_then(|number| number.split_once('.'));
+    let parts = number.strip_prefix('S').and_then(|number| number.split_once('.'));
     parts.is_some_and(|(chapter, rule)| {
-        [chapter, rule]
-            .map(str::parse::<u8>)
-            .iter()
-            .all(Result::is_ok)
+        [chapter, rule].map(str::parse::<u8>).iter().all(Result::is_ok)
     })
 }
 
@@ -202,9 +185,7 @@ mod tests {
         ] {
             let mut problems = Vec::new();
             check("x", text, &mut problems);
-            let found = problems
-                .iter()
-                .filter_map(|problem| problem.split([':', ' ']).nth(1));
+            let found = problems.iter().filter_map(|problem| problem.split([':', ' ']).nth(1));
             assert_eq!(found.collect::<Vec<_>>(), lines, "{problems:#?}");
         }
     }

@@ -70,35 +70,19 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
     };
     let key = request.key().to_owned();
     let (name, subject) = match route.path {
-        "/containers/create" => (
-            parameters(request, &["name"]),
-            field(request, "Image").await,
-        ),
+        "/containers/create" => (parameters(request, &["name"]), field(request, "Image").await),
         "/networks/create" | "/volumes/create" => (field(request, "Name").await, String::new()),
         "/networks/{id}/connect" | "/networks/{id}/disconnect" => {
             (key, field(request, "Container").await)
         }
-        "/commit" => (
-            parameters(request, &["container"]),
-            parameters(request, &["repo", "tag"]),
-        ),
-        "/images/create" => (
-            parameters(request, &["fromImage", "repo", "tag"]),
-            String::new(),
-        ),
+        "/commit" => (parameters(request, &["container"]), parameters(request, &["repo", "tag"])),
+        "/images/create" => (parameters(request, &["fromImage", "repo", "tag"]), String::new()),
         "/images/get" => (parameters(request, &["names"]), String::new()),
-        "/plugins/pull" => (
-            parameters(request, &["remote"]),
-            parameters(request, &["name"]),
-        ),
+        "/plugins/pull" => (parameters(request, &["remote"]), parameters(request, &["name"])),
         "/build" => (parameters(request, &["t"]), String::new()),
         _ => (key, parameters(request, &["name", "repo", "tag"])),
     };
-    AuditObject {
-        kind,
-        name,
-        subject,
-    }
+    AuditObject { kind, name, subject }
 }
 
 /// A text in the JSON body, which remains for the handler. As there, the case of its name is ignored.
@@ -106,9 +90,7 @@ async fn field(request: &mut Request, name: &str) -> String {
     let object = request.object().await;
     let fields = object.iter().flat_map(Map::iter);
     let values = fields.filter(|(key, _)| key.eq_ignore_ascii_case(name));
-    let values: Vec<&str> = values
-        .filter_map(|(_, value)| Value::as_str(value))
-        .collect();
+    let values: Vec<&str> = values.filter_map(|(_, value)| Value::as_str(value)).collect();
     let text = values.join(" ");
     request.read_ahead = Some(object);
     text
@@ -134,34 +116,17 @@ mod tests {
                 Method::HEAD => true,
                 _ => has_end(route, &["/wait"]),
             };
-            let of_cluster = [
-                "/configs/",
-                "/nodes/",
-                "/secrets/",
-                "/services/",
-                "/swarm/update",
-            ];
+            let of_cluster = ["/configs/", "/nodes/", "/secrets/", "/services/", "/swarm/update"];
             let is_of_cluster = of_cluster.iter().any(|start| path.starts_with(start));
-            let is_session = has_end(
-                route,
-                &[
-                    "/archive",
-                    "/attach",
-                    "/exec",
-                    "/resize",
-                    "/exec/{id}/start",
-                ],
-            );
+            let is_session =
+                has_end(route, &["/archive", "/attach", "/exec", "/resize", "/exec/{id}/start"]);
             let is_audited = is_recorded(route)
                 || is_of_cluster && IN_RAFT_LOG.contains(&operation)
                 || is_session && SESSIONS.contains(&operation);
             assert_eq!(is_audited, !is_read, "{operation}");
         }
         for operation in [READS, IN_RAFT_LOG, SESSIONS].concat() {
-            assert!(
-                ROUTES.iter().any(|route| route.operation == operation),
-                "{operation}"
-            );
+            assert!(ROUTES.iter().any(|route| route.operation == operation), "{operation}");
         }
     }
 }

@@ -57,10 +57,7 @@ pub(crate) async fn build(request: Request) -> Answer {
     };
     let archive = request.body.into_data_stream();
     job.archive = Some(archive.map_err(|error| error.to_string()).boxed());
-    let (api, id) = (
-        Arc::clone(&request.api),
-        request.query.get("buildid").to_owned(),
-    );
+    let (api, id) = (Arc::clone(&request.api), request.query.get("buildid").to_owned());
     let building = progress::answer(|progress| async move {
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
         let printing = async {
@@ -100,10 +97,7 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
     parameters::check(request)?;
     let query = &request.query;
     if !matches!(query.get("isolation"), "" | "default") {
-        return Err(Error::field(
-            "isolation",
-            "only \"default\" exists on Linux",
-        ));
+        return Err(Error::field("isolation", "only \"default\" exists on Linux"));
     }
     let mut options = Options::parse(&attributes(query)?).map_err(Error::invalid)?;
     match query.get("remote") {
@@ -117,21 +111,15 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
     options.request.names.clone_from(&names);
     options.request.squashes = query.flag("squash");
     options.request.ulimits = json_parameter::<Vec<Ulimit>>(query, "ulimits")?;
-    options.request.hosts = query
-        .all("extrahosts")
-        .filter(|host| !host.is_empty())
-        .map(str::to_owned)
-        .collect();
+    options.request.hosts =
+        query.all("extrahosts").filter(|host| !host.is_empty()).map(str::to_owned).collect();
     options.request.credentials = credentials::by_registry(&request.headers);
     let mut outputs = match query.get("outputs") {
         "" => vec![],
         text => options::typed_list(text).map_err(|problem| Error::field("outputs", problem))?,
     };
     if outputs.is_empty() {
-        outputs.push(Typed {
-            kind: "moby".to_owned(),
-            ..Typed::default()
-        });
+        outputs.push(Typed { kind: "moby".to_owned(), ..Typed::default() });
     }
     outputs.retain(|output| output.kind != "cacheonly");
     let format = match query.get("version") {
@@ -140,12 +128,7 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
         "2" => Format::Trace(Steps::new(query.get("buildid"))),
         other => return Err(Error::invalid(format!("invalid version {other:?}"))),
     };
-    let job = Job {
-        options,
-        session: query.get("session").to_owned(),
-        archive: None,
-        outputs,
-    };
+    let job = Job { options, session: query.get("session").to_owned(), archive: None, outputs };
     let names = names.iter().map(ToString::to_string).collect();
     Ok((job, Printer { format, names }))
 }
@@ -167,10 +150,7 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
     for (name, value) in json_parameter::<Labels>(query, "labels")? {
         set(&format!("label:{name}"), &value);
     }
-    set(
-        "cache-from",
-        &json_parameter::<Vec<String>>(query, "cachefrom")?.join(","),
-    );
+    set("cache-from", &json_parameter::<Vec<String>>(query, "cachefrom")?.join(","));
     if query.flag("nocache") {
         set("no-cache", "");
     }
@@ -180,10 +160,7 @@ fn attributes(query: &Query) -> Result<Attributes, Error> {
     match query.get("remote") {
         OF_SESSION => {}
         "upload-request" => {
-            return Err(Error::field(
-                "remote",
-                "not supported: send the archive as the body",
-            ));
+            return Err(Error::field("remote", "not supported: send the archive as the body"));
         }
         url => drop(set("context", url)),
     }
@@ -216,9 +193,9 @@ impl Printer {
     async fn event(&mut self, event: Event, progress: &Progress) {
         let message = match &mut self.format {
             Format::Quiet => None,
-            Format::Text(shown) => Some(text(event, shown))
-                .filter(|text| !text.is_empty())
-                .map(stream),
+            Format::Text(shown) => {
+                Some(text(event, shown)).filter(|text| !text.is_empty()).map(stream)
+            }
             Format::Trace(steps) => {
                 let status = steps.status(event, Timestamp::now()).encode_to_vec();
                 Some(json!({"id": "moby.buildkit.trace", "aux": STANDARD.encode(status)}))
@@ -242,14 +219,9 @@ impl Printer {
             }
             (Ok(Some(id)), Format::Text(_)) => {
                 let built = stream(format!("Successfully built {}\n", &id.0.hex()[..12]));
-                let tagged = self
-                    .names
-                    .iter()
-                    .map(|name| stream(format!("Successfully tagged {name}\n")));
-                [json!({"aux": {"ID": id}}), built]
-                    .into_iter()
-                    .chain(tagged)
-                    .collect()
+                let tagged =
+                    self.names.iter().map(|name| stream(format!("Successfully tagged {name}\n")));
+                [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()
             }
             (Err(failure), _) => match failure.exit_code.and_then(|code| u8::try_from(code).ok()) {
                 Some(code) => vec![progress::failure(&failure.message, Some(code))],
@@ -270,11 +242,7 @@ fn stream(text: String) -> Value {
 /// The lines of Docker's first builder for an event.
 fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
     match event {
-        Event::Step {
-            number,
-            title,
-            state,
-        } => {
+        Event::Step { number, title, state } => {
             // Internal steps are not shown.
             let Some(at) = title.position else {
                 return String::new();
@@ -282,11 +250,7 @@ fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
             let title = shown
                 .insert(number)
                 .then(|| format!("Step {}/{} : {}\n", at.number, at.total, title.text));
-            let cached = if state == StepState::Cached {
-                " ---> Using cache\n"
-            } else {
-                ""
-            };
+            let cached = if state == StepState::Cached { " ---> Using cache\n" } else { "" };
             title.unwrap_or_default() + cached
         }
         Event::Output { step, bytes, .. } if shown.contains(&step) => {
@@ -295,10 +259,7 @@ fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
         Event::Output { .. } => String::new(),
         Event::Warnings(warnings) => {
             let lines = warnings.iter().map(|warning| {
-                format!(
-                    "[Warning] {} (line {})\n",
-                    warning.message, warning.lines.first
-                )
+                format!("[Warning] {} (line {})\n", warning.message, warning.lines.first)
             });
             lines.collect::<Vec<_>>().concat()
         }

@@ -43,9 +43,7 @@ pub(crate) async fn session(request: Request) -> Answer {
     let id = request.headers.get(ID).and_then(|id| id.to_str().ok());
     let id = id.ok_or_else(|| Error::field(ID, "the header is required"))?;
     let (api, id) = (Arc::clone(&request.api), id.to_owned());
-    upgrade(request, |connection| async move {
-        api.builds.sessions.serve(id, connection).await
-    })
+    upgrade(request, |connection| async move { api.builds.sessions.serve(id, connection).await })
 }
 
 /// Continues with HTTP/2 on the connection of a request.

@@ -57,7 +57,5 @@ fn network(mut wire: Map<String, Value>) -> Result<Vec<String>, Error> {
     let (spec, _) = request::decode::<NewNetwork>(wire)?.into_spec()?;
     validate::network_spec(&spec).map_err(|error| Error::invalid(error.to_string()))?;
     let encryption = "it is encrypted with WireGuard: allow 51820/udp between nodes instead of ESP";
-    Ok(Vec::from_iter(
-        spec.encrypted.then(|| encryption.to_owned()),
-    ))
+    Ok(Vec::from_iter(spec.encrypted.then(|| encryption.to_owned())))
 }

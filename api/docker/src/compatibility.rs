@@ -11,10 +11,7 @@ use crate::version::Version;
 /// The generated parts of pages in `docs/reference`, with the names of their files.
 #[must_use]
 pub fn rendered() -> [(&'static str, String); 2] {
-    [
-        ("docker-api.md", supported_calls()),
-        ("compatibility.md", exceptions()),
-    ]
+    [("docker-api.md", supported_calls()), ("compatibility.md", exceptions())]
 }
 
 /// The tables of the calls, fields and parameters that are refused or different.

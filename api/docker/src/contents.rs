@@ -84,13 +84,7 @@ pub(crate) async fn update<Id: ContentKind>(mut request: Request) -> Answer {
             "rpc error: code = InvalidArgument desc = only updates to Labels are allowed",
         ));
     }
-    let update = UpdateContent {
-        id: stored.id,
-        version,
-        spec,
-        data: None,
-        services: None,
-    };
+    let update = UpdateContent { id: stored.id, version, spec, data: None, services: None };
     Box::pin(Id::update(&api, update)).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -149,20 +143,13 @@ impl ContentKind for ConfigId {
 
     /// The content that new references receive.
     fn shown(config: &Config) -> &[u8] {
-        config
-            .versions
-            .last()
-            .map_or(&[], |version| version.data.bytes())
+        config.versions.last().map_or(&[], |version| version.data.bytes())
     }
 
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Config>>, Error> {
         // The list has no contents. Another client can have removed a config since.
         let with_content = |config: &Arc<Config>| api.get_config(config.id.as_str()).ok();
-        Ok(api
-            .list_configs(filters)?
-            .iter()
-            .filter_map(with_content)
-            .collect())
+        Ok(api.list_configs(filters)?.iter().filter_map(with_content).collect())
     }
 
     fn get(api: &ControlApi, key: &str) -> Result<Arc<Config>, Error> {

@@ -30,18 +30,13 @@ pub(crate) struct AuthConfig {
 impl AuthConfig {
     pub(crate) fn into_credentials(self) -> Option<Credentials> {
         match self {
-            Self {
-                registry_token: token,
-                ..
-            } if !token.is_empty() => Some(Credentials::RegistryToken(token)),
-            Self {
-                identity_token: token,
-                username,
-                ..
-            } if !token.is_empty() => Some(Credentials::IdentityToken { username, token }),
-            Self {
-                username, password, ..
-            } if !username.is_empty() && !password.is_empty() => {
+            Self { registry_token: token, .. } if !token.is_empty() => {
+                Some(Credentials::RegistryToken(token))
+            }
+            Self { identity_token: token, username, .. } if !token.is_empty() => {
+                Some(Credentials::IdentityToken { username, token })
+            }
+            Self { username, password, .. } if !username.is_empty() && !password.is_empty() => {
                 Some(Credentials::Password { username, password })
             }
             Self { .. } => None,
@@ -84,10 +79,8 @@ mod tests {
             headers.insert("x-registry-auth", http::HeaderValue::from_static(value));
             of(&headers)
         };
-        let password = Credentials::Password {
-            username: "u?".to_owned(),
-            password: "p".to_owned(),
-        };
+        let password =
+            Credentials::Password { username: "u?".to_owned(), password: "p".to_owned() };
         // {"username":"u?","password":"p"} with and without padding.
         for text in [
             "eyJ1c2VybmFtZSI6InU_IiwicGFzc3dvcmQiOiJwIn0=",

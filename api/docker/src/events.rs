@@ -40,20 +40,14 @@ pub(crate) async fn watch(request: Request) -> Answer {
     let here = here.map(|batch| batch.events);
     let with_tasks = query.filter.requests(EventKind::Task);
     let cluster = request.unconfirmed_cluster();
-    let cluster = cluster
-        .map(|cluster| cluster.watch_events(query))
-        .transpose()?;
+    let cluster = cluster.map(|cluster| cluster.watch_events(query)).transpose()?;
     // Clients expect to find each container of an event in their list, and Docker has no events of tasks.
     let cluster = stream::iter(cluster).flatten().map(move |mut batch| {
-        batch
-            .events
-            .retain(|it| !it.is_local && (with_tasks || it.kind != EventKind::Task));
+        batch.events.retain(|it| !it.is_local && (with_tasks || it.kind != EventKind::Task));
         batch.events
     });
     let events = stream::select(here, cluster).filter(|events| ready(!events.is_empty()));
-    let parts = events
-        .ready_chunks(BATCHES_MAX)
-        .map(|batches| lines(batches.concat()));
+    let parts = events.ready_chunks(BATCHES_MAX).map(|batches| lines(batches.concat()));
     Ok(response::stream(Some("application/json"), parts))
 }
 
@@ -100,15 +94,7 @@ fn lines(mut events: Vec<Arc<Recorded>>) -> io::Result<Bytes> {
             EventKind::Image => (&*event.action, &*event.id, ""),
             _ => ("", "", ""),
         };
-        serde_json::to_writer(
-            &mut lines,
-            &WithOldFields {
-                status,
-                id,
-                from,
-                event,
-            },
-        )?;
+        serde_json::to_writer(&mut lines, &WithOldFields { status, id, from, event })?;
         lines.push(b'\n');
     }
     Ok(lines.into())
@@ -121,16 +107,10 @@ mod tests {
     #[test]
     fn parameters_are_read_as_in_docker() {
         let parse = |text| query(&Query::parse(text)).map_err(|error| error.message);
-        assert_eq!(
-            parse(r#"filters={"color":["red"]}"#),
-            Ok(EventQuery::default())
-        );
+        assert_eq!(parse(r#"filters={"color":["red"]}"#), Ok(EventQuery::default()));
         assert_eq!(parse("until=5").unwrap().since, Some(Timestamp(0)));
         assert_eq!(parse("since=0").unwrap().since, Some(Timestamp(0)));
-        for (text, words) in [
-            ("since=6&until=5", "cannot be after"),
-            ("until=x", "until: "),
-        ] {
+        for (text, words) in [("since=6&until=5", "cannot be after"), ("until=x", "until: ")] {
             assert!(parse(text).unwrap_err().contains(words), "{text}");
         }
     }

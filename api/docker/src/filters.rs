@@ -42,15 +42,10 @@ impl Filters {
                     .collect::<Result<_, _>>()?,
                 Value::Null => vec![],
                 _ => {
-                    return Err(invalid(format!(
-                        "{key}: its values must be a list or an object"
-                    )));
+                    return Err(invalid(format!("{key}: its values must be a list or an object")));
                 }
             };
-            let filter = |value| Filter {
-                key: key.clone(),
-                value,
-            };
+            let filter = |value| Filter { key: key.clone(), value };
             filters.extend(values.into_iter().map(filter));
         }
         if filters.len() > VALUES_MAX {
@@ -79,10 +74,7 @@ impl Filters {
     }
 
     pub(crate) fn add(&mut self, key: &str, value: &str) {
-        self.0.push(Filter {
-            key: key.to_owned(),
-            value: value.to_owned(),
-        });
+        self.0.push(Filter { key: key.to_owned(), value: value.to_owned() });
     }
 
     /// Removes the filters with this key, and returns their values.
@@ -129,15 +121,7 @@ mod tests {
             assert_eq!(error.message, "invalid filter 'label'");
         }
         assert_eq!(Filters::parse("").unwrap(), Filters::default());
-        for text in [
-            "x",
-            "[]",
-            "1",
-            r#"{"name":"web"}"#,
-            r#"{"name":[1]}"#,
-            "{",
-            "{\"a\":[[",
-        ] {
+        for text in ["x", "[]", "1", r#"{"name":"web"}"#, r#"{"name":[1]}"#, "{", "{\"a\":[["] {
             let error = Filters::parse(text).unwrap_err();
             assert!(error.message.starts_with("invalid filter"), "{error}");
         }

@@ -43,10 +43,7 @@ pub fn parse_body(body: &[u8]) {
     drop(decode::<swarm::Init>(object.clone()).map(|init| init.spec()));
     drop(decode(object.clone()).map(container::NewContainer::into_spec));
     if let Ok(resources) = decode::<host_config::HostConfig>(object.clone()) {
-        drop((
-            resources.restart(),
-            resources.apply_resources(&mut Default::default()),
-        ));
+        drop((resources.restart(), resources.apply_resources(&mut Default::default())));
     }
     drop(decode::<swarm::Join>(object.clone()));
     drop(decode::<node::NodeSpec>(object.clone()).map(types::NodeSpec::try_from));

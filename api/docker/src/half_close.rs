@@ -44,13 +44,7 @@ pub(crate) struct HalfClose<C> {
 
 impl<C> HalfClose<C> {
     pub(crate) fn new(connection: C, unanswered: Unanswered) -> Self {
-        Self {
-            connection,
-            unanswered,
-            grace: None,
-            is_blocked: false,
-            reader: None,
-        }
+        Self { connection, unanswered, grace: None, is_blocked: false, reader: None }
     }
 
     /// Ends the delay, for a connection that leaves HTTP without a response of hyper.

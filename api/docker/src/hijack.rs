@@ -107,11 +107,7 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
     }
     let Some(upgrade) = request.upgrade else {
         let (output, body) = tokio::io::duplex(BUFFER_BYTES);
-        let input = request
-            .body
-            .into_data_stream()
-            .map_err(io::Error::other)
-            .boxed();
+        let input = request.body.into_data_stream().map_err(io::Error::other).boxed();
         let output = Box::pin(output);
         slot.spawn(async move { session(Connection { input, output }).await });
         return response::stream(Some(kind), ReaderStream::with_capacity(body, BUFFER_BYTES));
@@ -126,17 +122,11 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
         }
     });
     let mut response = response::empty(StatusCode::SWITCHING_PROTOCOLS);
-    response
-        .extensions_mut()
-        .insert(ReasonPhrase::from_static(b"UPGRADED"));
-    for (name, value) in [
-        (header::CONTENT_TYPE, kind),
-        (header::CONNECTION, "Upgrade"),
-        (header::UPGRADE, "tcp"),
-    ] {
-        response
-            .headers_mut()
-            .insert(name, HeaderValue::from_static(value));
+    response.extensions_mut().insert(ReasonPhrase::from_static(b"UPGRADED"));
+    for (name, value) in
+        [(header::CONTENT_TYPE, kind), (header::CONNECTION, "Upgrade"), (header::UPGRADE, "tcp")]
+    {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
 }

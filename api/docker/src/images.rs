@@ -24,14 +24,8 @@ pub(crate) async fn list(request: Request) -> Answer {
         filters.add("reference", pattern);
     }
     let machine = &request.api.machine;
-    let images = machine
-        .images
-        .select(filters.checked(selection::image::KEYS)?)
-        .await?;
-    let sizes = request
-        .query
-        .flag("shared-size")
-        .then(|| machine.images.layer_sizes());
+    let images = machine.images.select(filters.checked(selection::image::KEYS)?).await?;
+    let sizes = request.query.flag("shared-size").then(|| machine.images.layer_sizes());
     let images = images.into_iter().map(|listed| {
         let shared = sizes.as_ref().map(|sizes| sizes.shared(listed.image.id));
         Summary::new(listed, shared, request.version)
@@ -55,10 +49,7 @@ async fn described(request: &Request) -> Result<(ImageDetails, Vec<HistoryEntry>
     let (key, images) = (request.key(), &request.api.machine.images);
     let failed = |cause| error(key, cause);
     let details = images.inspect(key.to_owned()).await.map_err(failed)?;
-    let history = images
-        .history(details.id.to_string())
-        .await
-        .map_err(failed)?;
+    let history = images.history(details.id.to_string()).await.map_err(failed)?;
     name::require_platform(&request.query, &details)?;
     Ok((details, history))
 }
@@ -88,24 +79,15 @@ pub(crate) async fn tag(request: Request) -> Answer {
 pub(crate) async fn remove(request: Request) -> Answer {
     parameters::check(&request)?;
     let (key, force) = (request.key(), request.query.flag("force"));
-    let removed = request
-        .api
-        .machine
-        .images
-        .remove(key.to_owned(), force)
-        .await;
-    ok(&wire::removals(
-        &removed.map_err(|cause| error(key, cause))?,
-    ))
+    let removed = request.api.machine.images.remove(key.to_owned(), force).await;
+    ok(&wire::removals(&removed.map_err(|cause| error(key, cause))?))
 }
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     let all = filters.take_flag("dangling")? == Some(false);
     let images = &request.api.machine.images;
-    let selected = images
-        .select(filters.checked(selection::prune::KEYS)?)
-        .await?;
+    let selected = images.select(filters.checked(selection::prune::KEYS)?).await?;
     let selected: BTreeSet<ImageId> = selected.iter().map(|listed| listed.image.id).collect();
     let (removed, bytes) = images.prune(all, move |id| selected.contains(id)).await?;
     let removed = Some(wire::removals(&removed)).filter(|removed| !removed.is_empty());

@@ -54,9 +54,7 @@ pub(crate) fn options(query: &Query) -> Result<LogOptions, Error> {
     };
     match options.stdout || options.stderr {
         true => Ok(options),
-        false => Err(Error::invalid(
-            "Bad parameters: you must choose at least one stream",
-        )),
+        false => Err(Error::invalid("Bad parameters: you must choose at least one stream")),
     }
 }
 
@@ -71,11 +69,7 @@ impl Format {
 
     /// The content type of the response in this version.
     pub(crate) fn content_type(self, version: Version) -> Option<&'static str> {
-        let kind = if self.framed {
-            frames::MULTIPLEXED
-        } else {
-            frames::RAW
-        };
+        let kind = if self.framed { frames::MULTIPLEXED } else { frames::RAW };
         (version >= TYPED).then_some(kind)
     }
 
@@ -99,10 +93,8 @@ impl Format {
         }
         if self.details {
             let details = details();
-            let details: Vec<String> = details
-                .iter()
-                .map(|(name, value)| format!("{name}={value}"))
-                .collect();
+            let details: Vec<String> =
+                details.iter().map(|(name, value)| format!("{name}={value}")).collect();
             prefix.push_str(&details.join(","));
             prefix.push(' ');
         }
@@ -120,13 +112,7 @@ fn stream_of(line: &LogLine) -> Stream {
 
 pub(crate) async fn service(request: Request) -> Answer {
     let api = request.cluster().await?;
-    let has_terminal = api
-        .get_service(request.key())?
-        .service
-        .spec
-        .task
-        .container
-        .tty;
+    let has_terminal = api.get_service(request.key())?.service.spec.task.container.tty;
     of_tasks(&request, has_terminal).await
 }
 
@@ -173,42 +159,24 @@ async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
         let is_empty = chunk.as_ref().is_ok_and(Bytes::is_empty);
         std::future::ready(!is_empty)
     });
-    Ok(response::stream(
-        format.content_type(request.version),
-        chunks,
-    ))
+    Ok(response::stream(format.content_type(request.version), chunks))
 }
 
 /// The lines of a batch. Errors follow at the end, because clients stop at the first one.
 fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes {
     let mut output = Vec::new();
-    for TaskLogLine {
-        service_id,
-        task_id,
-        node_id,
-        line,
-    } in batch.lines
-    {
+    for TaskLogLine { service_id, task_id, node_id, line } in batch.lines {
         let stream = stream_of(&line);
         let details = || {
             let mut details = line.details.clone();
             details.extend([
                 ("com.docker.swarm.node.id".to_owned(), node_id.to_string()),
-                (
-                    "com.docker.swarm.service.id".to_owned(),
-                    service_id.to_string(),
-                ),
+                ("com.docker.swarm.service.id".to_owned(), service_id.to_string()),
                 ("com.docker.swarm.task.id".to_owned(), task_id.to_string()),
             ]);
             details
         };
-        format.write(
-            &mut output,
-            (stream, line.timestamp),
-            details,
-            &line.text,
-            line.is_partial,
-        );
+        format.write(&mut output, (stream, line.timestamp), details, &line.text, line.is_partial);
     }
     incomplete.extend(batch.incomplete);
     output.into()
@@ -238,13 +206,7 @@ mod tests {
         let (format, mut output) = (Format::new(&Query::default(), true), Vec::new());
         for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
             let origin = (Stream::Stdout, Timestamp(1));
-            format.write(
-                &mut output,
-                origin,
-                Labels::new,
-                text.as_bytes(),
-                is_partial,
-            );
+            format.write(&mut output, origin, Labels::new, text.as_bytes(), is_partial);
         }
         assert_eq!(&output[..], b"long\ntoken");
     }

@@ -104,11 +104,7 @@ fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEn
 
 fn select<'a>(all: impl IntoIterator<Item = &'a Found>, key: &str) -> Vec<&'a Found> {
     selection::network::select(all, key, |found| Keys {
-        id: if found.is_predefined {
-            ""
-        } else {
-            found.network.id.as_str()
-        },
+        id: if found.is_predefined { "" } else { found.network.id.as_str() },
         name: &found.network.spec.name,
         is_local: found.place == NetworkScope::Machine,
     })
@@ -116,9 +112,7 @@ fn select<'a>(all: impl IntoIterator<Item = &'a Found>, key: &str) -> Vec<&'a Fo
 
 /// Finds a network by ID, name, or unique ID prefix. An empty scope stands for all.
 fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error> {
-    let in_scope = all
-        .iter()
-        .filter(|found| scope.is_empty() || found.wire.scope == scope);
+    let in_scope = all.iter().filter(|found| scope.is_empty() || found.wire.scope == scope);
     match select(in_scope, key)[..] {
         [found] => Ok(found),
         [] if scope == "swarm" && !select(all, key).is_empty() => Err(Error::not_found(format!(
@@ -159,9 +153,7 @@ async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<Control
 /// The key with which a container gets this network: the preferred one, unless the node would select
 /// another network with it. The node prefers its own ones, because it does not know all of the cluster.
 fn key_for_container(all: &[Found], found: &Found, preferred: &str) -> String {
-    let own = all
-        .iter()
-        .filter(|other| other.place == NetworkScope::Machine);
+    let own = all.iter().filter(|other| other.place == NetworkScope::Machine);
     let mut selected = select(own, preferred).into_iter();
     if selected.all(|other| other.wire.id == found.wire.id) {
         canonical_key(preferred).to_owned()
@@ -188,10 +180,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     let filters = request.query.filters()?;
     let mut given = filters.as_slice().iter();
     let needs_cluster = given.any(|filter| {
-        matches!(
-            (&*filter.key, &*filter.value),
-            ("scope", "swarm") | ("driver", "overlay")
-        )
+        matches!((&*filter.key, &*filter.value), ("scope", "swarm") | ("driver", "overlay"))
     });
     let cluster = match request.cluster_of_manager().await {
         // As in Docker, the list only has the networks of this machine then.
@@ -251,17 +240,12 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         // The machine refuses the names of its predefined networks with another status.
         .any(|other| other.wire.name == name && (is_global || !other.is_predefined));
     if taken {
-        return Err(Error::conflict(format!(
-            "network with name {name} already exists"
-        )));
+        return Err(Error::conflict(format!("network with name {name} already exists")));
     }
     let (id, warnings) = if is_global {
         let cluster = cluster.ok_or_else(|| {
             let node = request.api.daemon.node();
-            Error::new(
-                StatusCode::FORBIDDEN,
-                no_manager(node.state, node.is_manager),
-            )
+            Error::new(StatusCode::FORBIDDEN, no_manager(node.state, node.is_manager))
         })?;
         let created = Box::pin(cluster.create_network(spec)).await?;
         (created.network.id, created.warnings)
@@ -298,12 +282,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
 /// Removes the unused networks of this machine. Those of the cluster remain, as in Docker.
 pub(crate) async fn prune(request: Request) -> Answer {
     let filters = request.query.filters()?.allow(selection::prune::KEYS)?;
-    let names = request
-        .api
-        .machine
-        .networks
-        .prune(filters.as_slice())
-        .await?;
+    let names = request.api.machine.networks.prune(filters.as_slice()).await?;
     ok(&json!({"NetworksDeleted": (!names.is_empty()).then_some(names)}))
 }
 
@@ -322,11 +301,7 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
     let settings = connection.endpoint_config.unwrap_or_default();
     let links = settings.links.clone();
     let endpoint = settings.into_endpoint(network);
-    let connected = request
-        .api
-        .machine
-        .networks
-        .connect(&connection.container, endpoint, links);
+    let connected = request.api.machine.networks.connect(&connection.container, endpoint, links);
     connected.await?;
     Ok(empty(StatusCode::OK))
 }
@@ -341,9 +316,7 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
     match find(&all, request.key(), "") {
         Ok(found) => {
             let network = key_for_container(&all, found, &found.wire.name);
-            networks
-                .disconnect(container, &network, connection.force)
-                .await?;
+            networks.disconnect(container, &network, connection.force).await?;
         }
         // A stopped container can still have a network that was removed.
         Err(missing) => {

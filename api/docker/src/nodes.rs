@@ -12,9 +12,8 @@ pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
     let mut filters = request.query.filters()?;
     let membership = filters.take("membership");
-    if let Some(other) = membership
-        .iter()
-        .find(|it| !["accepted", "pending"].contains(&it.as_str()))
+    if let Some(other) =
+        membership.iter().find(|it| !["accepted", "pending"].contains(&it.as_str()))
     {
         let text = format!("Invalid membership filter: '{other}'");
         return Err(crate::Error::internal(text));
@@ -49,7 +48,6 @@ pub(crate) async fn update(mut request: Request) -> Answer {
 
 pub(crate) async fn remove(request: Request) -> Answer {
     let api = request.cluster().await?;
-    api.remove_node(request.key(), request.query.flag("force"))
-        .await?;
+    api.remove_node(request.key(), request.query.flag("force")).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -41,11 +41,7 @@ where
     // A task of its own, so that a client that does not read cannot stop a download that others wait for.
     let mut task = JoinSet::new();
     task.spawn(async move {
-        let panicked = || {
-            Err(Error::internal(
-                "the request panicked: see the daemon's log",
-            ))
-        };
+        let panicked = || Err(Error::internal("the request panicked: see the daemon's log"));
         if let Err(error) = working.await.unwrap_or_else(panicked) {
             drop(sender.send(Err(error)).await);
         }

@@ -41,10 +41,7 @@ pub(crate) const SERVICE: &[Refused] = &[
         "TaskTemplate.ContainerSpec.Privileges.CredentialSpec",
         "credential specs only exist on Windows",
     ),
-    (
-        "TaskTemplate.ContainerSpec.Configs[].Runtime",
-        "credential specs only exist on Windows",
-    ),
+    ("TaskTemplate.ContainerSpec.Configs[].Runtime", "credential specs only exist on Windows"),
     (
         "TaskTemplate.ContainerSpec.Mounts[].ClusterOptions",
         "there are no cluster volumes: use a volume driver",
@@ -59,24 +56,15 @@ const ONLY_WINDOWS: &str = "it only exists on Windows";
 const ONLY_NEW: &str = "it cannot change: create a new container";
 
 pub(crate) const CONTAINER: &[Refused] = &[
-    (
-        "HostConfig.Cgroup",
-        "each container has its own cgroup: use CgroupParent",
-    ),
+    ("HostConfig.Cgroup", "each container has its own cgroup: use CgroupParent"),
     ("HostConfig.CpuRealtimePeriod", NO_REAL_TIME),
     ("HostConfig.CpuRealtimeRuntime", NO_REAL_TIME),
     ("HostConfig.CpuCount", ONLY_WINDOWS),
     ("HostConfig.CpuPercent", ONLY_WINDOWS),
     ("HostConfig.IOMaximumIOps", ONLY_WINDOWS),
     ("HostConfig.IOMaximumBandwidth", ONLY_WINDOWS),
-    (
-        "HostConfig.DeviceRequests[].Options",
-        "the CDI specification of a device has its options",
-    ),
-    (
-        "HostConfig.Mounts[].ClusterOptions",
-        "there are no cluster volumes: use a volume driver",
-    ),
+    ("HostConfig.DeviceRequests[].Options", "the CDI specification of a device has its options"),
+    ("HostConfig.Mounts[].ClusterOptions", "there are no cluster volumes: use a volume driver"),
 ];
 
 pub(crate) const CONTAINER_UPDATE: &[Refused] = &[
@@ -96,23 +84,14 @@ pub(crate) const COMMIT: &[Refused] = &[
 
 /// Resources of a container that Docker discards with cgroup version 2.
 const DISCARDED: &[Refused] = &[
-    (
-        "KernelMemoryTCP",
-        "the limit Memory includes the memory of the kernel",
-    ),
-    (
-        "OomKillDisable",
-        "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000",
-    ),
+    ("KernelMemoryTCP", "the limit Memory includes the memory of the kernel"),
+    ("OomKillDisable", "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000"),
 ];
 
 /// A warning for each resource without an effect. `prefix` is the path to the resources.
 pub(crate) fn warnings(object: &Map<String, Value>, prefix: &str) -> Vec<String> {
-    let set = DISCARDED
-        .iter()
-        .filter(|(name, _)| is_set(object, &format!("{prefix}{name}")));
-    set.map(|(name, reason)| format!("{name} is discarded: {reason}"))
-        .collect()
+    let set = DISCARDED.iter().filter(|(name, _)| is_set(object, &format!("{prefix}{name}")));
+    set.map(|(name, reason)| format!("{name} is discarded: {reason}")).collect()
 }
 
 /// Converts the object of a request, unless it sets one of these fields.
@@ -181,10 +160,7 @@ mod tests {
         }
         for (value, message) in [
             (json!({"A": null, "a": {"b": "1"}}), "A.B: not supported: x"),
-            (
-                json!({"List": [{}, {"C": true}]}),
-                "List[].C: not supported: y",
-            ),
+            (json!({"List": [{}, {"C": true}]}), "List[].C: not supported: y"),
         ] {
             assert_eq!(decode(value), Err(message.to_owned()));
         }

@@ -27,18 +27,14 @@ const RESULTS_MAX: usize = 100;
 
 pub(crate) async fn pull(request: Request) -> Answer {
     let name = name::parse(request.query.get("fromImage"), request.query.get("tag"))?;
-    let (images, credentials) = (
-        request.api.machine.images.clone(),
-        credentials::of(&request.headers),
-    );
+    let (images, credentials) =
+        (request.api.machine.images.clone(), credentials::of(&request.headers));
     let mut names = vec![name.clone()];
     if name::is_repository(&name) {
         let tags = images.registry().tags(&name, credentials.as_ref()).await;
         let tags = tags.map_err(|it| error(&it))?;
         // Some registries list digests too.
-        let tagged = tags
-            .iter()
-            .filter_map(|tag| name.clone().with_tag(tag).ok());
+        let tagged = tags.iter().filter_map(|tag| name.clone().with_tag(tag).ok());
         names = tagged.collect();
     }
     let pulling = progress::answer(|progress| async move {
@@ -104,10 +100,8 @@ fn of_layer(layer: Digest, status: &str, detail: &Value) -> Value {
 
 pub(crate) async fn push(request: Request) -> Answer {
     let name = name::parse(request.key(), request.query.get("tag"))?;
-    let (images, credentials) = (
-        request.api.machine.images.clone(),
-        credentials::of(&request.headers),
-    );
+    let (images, credentials) =
+        (request.api.machine.images.clone(), credentials::of(&request.headers));
     let mut names = images.names_in(&name);
     names.retain(|known| name::is_repository(&name) || *known == name);
     for name in &names {
@@ -116,11 +110,7 @@ pub(crate) async fn push(request: Request) -> Answer {
     }
     let api = std::sync::Arc::clone(&request.api);
     let pushing = progress::answer(|progress| async move {
-        let status = format!(
-            "The push refers to repository [{}/{}]",
-            name.domain(),
-            name.path()
-        );
+        let status = format!("The push refers to repository [{}/{}]", name.domain(), name.path());
         progress.send(json!({"status": status})).await;
         if names.is_empty() {
             let problem = format!("An image does not exist locally with the tag: {name}");
@@ -130,9 +120,7 @@ pub(crate) async fn push(request: Request) -> Answer {
             if let Some(all) = api.builds.platforms(&images, name) {
                 let digest = images.push_index(name, &all, credentials.as_ref()).await?;
                 let tag = name.tag().unwrap_or_default();
-                progress
-                    .send(json!({"status": format!("{tag}: digest: {digest}")}))
-                    .await;
+                progress.send(json!({"status": format!("{tag}: digest: {digest}")})).await;
                 continue;
             }
             push_one(&images, name, credentials.as_ref(), &progress).await?;
@@ -165,9 +153,7 @@ async fn push_one(
     let status = format!("{tag}: digest: {digest} size: {size}");
     progress.send(json!({"status": status})).await;
     let result = json!({"Tag": tag, "Digest": digest, "Size": size});
-    progress
-        .send(json!({"progressDetail": {}, "aux": result}))
-        .await;
+    progress.send(json!({"progressDetail": {}, "aux": result})).await;
     Ok(())
 }
 
@@ -179,13 +165,7 @@ pub(crate) async fn login(mut request: Request) -> Answer {
         let problem = "username and password, or a token are required";
         Error::new(StatusCode::UNAUTHORIZED, problem)
     })?;
-    let checked = request
-        .api
-        .machine
-        .images
-        .registry()
-        .login(&server, &given)
-        .await;
+    let checked = request.api.machine.images.registry().login(&server, &given).await;
     let token = match &checked.map_err(|it| error(&it))? {
         Credentials::IdentityToken { token, .. } => token.clone(),
         Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
@@ -197,13 +177,7 @@ pub(crate) async fn login(mut request: Request) -> Answer {
 /// digest that it has on the nodes, so that all tasks of a service run an image that one of them has built.
 pub(crate) async fn describe(request: Request) -> Answer {
     let name = name::parse(request.key(), "")?;
-    let client = request
-        .api
-        .machine
-        .images
-        .registry()
-        .clone()
-        .with_single_attempt();
+    let client = request.api.machine.images.registry().clone().with_single_attempt();
     let credentials = credentials::of(&request.headers);
     let describing = description(&client, &name, credentials.as_ref());
     let described = tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await;
@@ -235,17 +209,11 @@ async fn description(
     let descriptor = client.resolve(name, credentials).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
     let platforms = match Document::parse(&bytes, &descriptor.media_type, &name.to_string())? {
-        Document::Index(index) => index
-            .images()
-            .filter_map(|it| it.platform.clone())
-            .collect(),
+        Document::Index(index) => index.images().filter_map(|it| it.platform.clone()).collect(),
         Document::Manifest(manifest) => {
             let config = client.document(name, &manifest.config, credentials).await?;
             let platform = serde_json::from_slice::<PlatformFields>(&config).ok();
-            platform
-                .filter(|it| !it.os.is_empty())
-                .into_iter()
-                .collect()
+            platform.filter(|it| !it.os.is_empty()).into_iter().collect()
         }
     };
     Ok((descriptor, platforms))
@@ -265,10 +233,7 @@ pub(crate) async fn search(request: Request) -> Answer {
     let limit = match request.query.get("limit") {
         "" | "0" => RESULTS_DEFAULT,
         text => { text.parse().ok().filter(|limit| *limit <= RESULTS_MAX) }.ok_or_else(|| {
-            Error::field(
-                "limit",
-                format!("{text:?} is not a number from 1 to {RESULTS_MAX}"),
-            )
+            Error::field("limit", format!("{text:?} is not a number from 1 to {RESULTS_MAX}"))
         })?,
     };
     let term = request.query.get("term");
@@ -277,13 +242,9 @@ pub(crate) async fn search(request: Request) -> Answer {
         _ if term.is_empty() => return Err(Error::field("term", "it must not be empty")),
         _ => ("docker.io", term),
     };
-    let (client, credentials) = (
-        request.api.machine.images.registry(),
-        credentials::of(&request.headers),
-    );
-    let found = client
-        .search(registry, text, limit, credentials.as_ref())
-        .await;
+    let (client, credentials) =
+        (request.api.machine.images.registry(), credentials::of(&request.headers));
+    let found = client.search(registry, text, limit, credentials.as_ref()).await;
     let found = found.map_err(|it| error(&it))?.into_iter().filter(|it| {
         !is_automated
             && it.star_count >= stars_min

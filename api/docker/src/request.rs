@@ -104,10 +104,7 @@ impl Request {
         let body = Limited::new(&mut self.body, JSON_BYTES_MAX).collect();
         let body = tokio::time::timeout(JSON_TIMEOUT, body).await;
         let body = body.map_err(|_| {
-            Error::new(
-                StatusCode::REQUEST_TIMEOUT,
-                "the request body did not arrive in time",
-            )
+            Error::new(StatusCode::REQUEST_TIMEOUT, "the request body did not arrive in time")
         })?;
         let body: Bytes = match body {
             Ok(body) => body.to_bytes(),
@@ -184,11 +181,7 @@ pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     pub(crate) fn parse(text: &str) -> Self {
-        Self(
-            form_urlencoded::parse(text.as_bytes())
-                .into_owned()
-                .collect(),
-        )
+        Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
     /// The value of a parameter; empty without one.

@@ -87,11 +87,7 @@ mod tests {
             ("/nodes/{id}", "/nodes/", None),
             ("/nodes/{id}", "/nodes/a/b", None),
             ("/nodes/{id}", "/nodes/%ff", None),
-            (
-                image,
-                "/images/10.0.0.1:5000/a/b:1/json",
-                Some("10.0.0.1:5000/a/b:1"),
-            ),
+            (image, "/images/10.0.0.1:5000/a/b:1/json", Some("10.0.0.1:5000/a/b:1")),
             (image, "/images/web/json", Some("web")),
             (image, "/images/json", None),
             (image, "/images/web/history", None),

@@ -74,22 +74,11 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(POST, "/containers/{id}/unpause", 24, LOCAL, change::unpause),
     call!(POST, "/containers/{id}/rename", 24, LOCAL, change::rename),
     call!(POST, "/containers/{id}/update", 24, LOCAL, change::update),
-    refuse!(
-        DELETE,
-        "/containers/{id}/checkpoints/{name}",
-        25,
-        NO_CHECKPOINTS
-    ),
+    refuse!(DELETE, "/containers/{id}/checkpoints/{name}", 25, NO_CHECKPOINTS),
     call!(DELETE, "/containers/{id..}", 24, LOCAL, change::remove),
     call!(POST, "/containers/{id}/attach", 24, CHANGE, attach::attach),
     call!(POST, "/containers/{id}/resize", 24, CHANGE, attach::resize),
-    call!(
-        HEAD,
-        "/containers/{id}/archive",
-        24,
-        CHANGE,
-        files::describe
-    ),
+    call!(HEAD, "/containers/{id}/archive", 24, CHANGE, files::describe),
     call!(GET, "/containers/{id}/archive", 24, CHANGE, files::read),
     call!(PUT, "/containers/{id}/archive", 24, CHANGE, files::write),
     call!(GET, "/containers/{id}/changes", 24, LOOK, files::changes),
@@ -124,13 +113,7 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/plugins/privileges", 25, LOCAL, plugins::privileges),
     call!(POST, "/plugins/pull", 25, LOCAL, plugins::pull),
     call!(POST, "/plugins/{name..}/enable", 25, LOCAL, plugins::enable),
-    call!(
-        POST,
-        "/plugins/{name..}/disable",
-        25,
-        LOCAL,
-        plugins::disable
-    ),
+    call!(POST, "/plugins/{name..}/disable", 25, LOCAL, plugins::disable),
     call!(POST, "/plugins/{name..}/set", 25, LOCAL, plugins::set),
     call!(DELETE, "/plugins/{name..}", 25, LOCAL, plugins::remove),
     refuse!(POST, "/plugins/create", 25, ONLY_INSTALLED),
@@ -140,76 +123,22 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/tasks/{id}", 24, LOOK, tasks::inspect),
     call!(GET, "/tasks/{id}/logs", 29, LOOK, logs::task),
     call!(GET, "/secrets", 25, LOOK, contents::list::<SecretId>),
-    call!(
-        POST,
-        "/secrets/create",
-        25,
-        CHANGE,
-        contents::create::<SecretId>
-    ),
-    call!(
-        GET,
-        "/secrets/{id}",
-        25,
-        LOOK,
-        contents::inspect::<SecretId>
-    ),
-    call!(
-        POST,
-        "/secrets/{id}/update",
-        25,
-        CHANGE,
-        contents::update::<SecretId>
-    ),
-    call!(
-        DELETE,
-        "/secrets/{id}",
-        25,
-        CHANGE,
-        contents::remove::<SecretId>
-    ),
+    call!(POST, "/secrets/create", 25, CHANGE, contents::create::<SecretId>),
+    call!(GET, "/secrets/{id}", 25, LOOK, contents::inspect::<SecretId>),
+    call!(POST, "/secrets/{id}/update", 25, CHANGE, contents::update::<SecretId>),
+    call!(DELETE, "/secrets/{id}", 25, CHANGE, contents::remove::<SecretId>),
     call!(GET, "/configs", 30, LOOK, contents::list::<ConfigId>),
-    call!(
-        POST,
-        "/configs/create",
-        30,
-        CHANGE,
-        contents::create::<ConfigId>
-    ),
-    call!(
-        GET,
-        "/configs/{id}",
-        30,
-        LOOK,
-        contents::inspect::<ConfigId>
-    ),
-    call!(
-        POST,
-        "/configs/{id}/update",
-        30,
-        CHANGE,
-        contents::update::<ConfigId>
-    ),
-    call!(
-        DELETE,
-        "/configs/{id}",
-        30,
-        CHANGE,
-        contents::remove::<ConfigId>
-    ),
+    call!(POST, "/configs/create", 30, CHANGE, contents::create::<ConfigId>),
+    call!(GET, "/configs/{id}", 30, LOOK, contents::inspect::<ConfigId>),
+    call!(POST, "/configs/{id}/update", 30, CHANGE, contents::update::<ConfigId>),
+    call!(DELETE, "/configs/{id}", 30, CHANGE, contents::remove::<ConfigId>),
     call!(GET, "/networks", 24, LOOK, networks::list),
     call!(POST, "/networks/create", 24, CHANGE, networks::create),
     call!(POST, "/networks/prune", 25, LOCAL, networks::prune),
     call!(GET, "/networks/{id}", 24, LOOK, networks::inspect),
     call!(DELETE, "/networks/{id}", 24, CHANGE, networks::remove),
     call!(POST, "/networks/{id}/connect", 24, LOCAL, networks::connect),
-    call!(
-        POST,
-        "/networks/{id}/disconnect",
-        24,
-        LOCAL,
-        networks::disconnect
-    ),
+    call!(POST, "/networks/{id}/disconnect", 24, LOCAL, networks::disconnect),
     call!(GET, "/images/json", 24, LOOK, images::list),
     call!(GET, "/images/search", 24, LOCAL, registries::search),
     call!(GET, "/images/get", 24, LOCAL, images::save),
@@ -223,13 +152,7 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(POST, "/images/{name..}/tag", 24, LOCAL, images::tag),
     call!(DELETE, "/images/{name..}", 24, LOCAL, images::remove),
     call!(POST, "/auth", 24, CHANGE, registries::login),
-    call!(
-        GET,
-        "/distribution/{name..}/json",
-        30,
-        CHANGE,
-        registries::describe
-    ),
+    call!(GET, "/distribution/{name..}/json", 30, CHANGE, registries::describe),
     call!(GET, "/volumes", 24, LOOK, volumes::list),
     call!(POST, "/volumes/create", 24, LOCAL, volumes::create),
     call!(POST, "/volumes/prune", 25, LOCAL, volumes::prune),

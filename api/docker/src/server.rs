@@ -51,12 +51,8 @@ pub async fn serve<C>(
 ) where
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let server = Arc::new(Server {
-        api,
-        policy,
-        idle_max,
-        unsupported: UnsupportedCalls::default(),
-    });
+    let server =
+        Arc::new(Server { api, policy, idle_max, unsupported: UnsupportedCalls::default() });
     let mut connections = std::pin::pin!(connections);
     let (mut open, mut was_full) = (JoinSet::new(), false);
     loop {
@@ -135,11 +131,7 @@ impl Server {
 
     async fn respond(&self, request: http::Request<Incoming>) -> Response {
         let answer = caught(self.answer(request)).await;
-        let panicked = || {
-            Err(Error::internal(
-                "the request panicked: see the daemon's log",
-            ))
-        };
+        let panicked = || Err(Error::internal("the request panicked: see the daemon's log"));
         let mut response = match answer.unwrap_or_else(panicked) {
             Ok(response) => response,
             Err(error) => response::error(&error),
@@ -163,10 +155,7 @@ impl Server {
         // The limit of the buffer is not exact: one read can exceed it.
         if head_bytes(&request) > HEADERS_BYTES_MAX {
             let text = format!("the request line and headers exceed {HEADERS_BYTES_MAX} bytes");
-            return Err(Error::new(
-                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-                text,
-            ));
+            return Err(Error::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, text));
         }
         if request.method() == Method::OPTIONS {
             return Ok(response::empty(StatusCode::OK));
@@ -242,11 +231,7 @@ pub(crate) fn find(
         (route.method == *method || is_get) && route.since <= version
     };
     // Docker has both paths for this list.
-    let path = if path == "/networks/" {
-        "/networks"
-    } else {
-        path
-    };
+    let path = if path == "/networks/" { "/networks" } else { path };
     let mut routes = ROUTES.iter().filter(is_same);
     routes.find_map(|route| route.params(path).map(|params| (route, params)))
 }

@@ -27,11 +27,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         false => vec![],
     };
     let with_status = request.query.strict_flag("status")?;
-    ok_list(
-        services
-            .iter()
-            .map(|view| cluster::service(view, with_status)),
-    )
+    ok_list(services.iter().map(|view| cluster::service(view, with_status)))
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
@@ -71,15 +67,10 @@ pub(crate) async fn update(mut request: Request) -> Answer {
         }
         "previous" => UpdateService::rollback(stored.id, version),
         other => {
-            return Err(Error::internal(format!(
-                "unrecognized rollback option {other}"
-            )));
+            return Err(Error::internal(format!("unrecognized rollback option {other}")));
         }
     };
-    if !matches!(
-        request.query.get("registryAuthFrom"),
-        "" | "spec" | "previous-spec"
-    ) {
+    if !matches!(request.query.get("registryAuthFrom"), "" | "spec" | "previous-spec") {
         return Err(Error::internal("unsupported registryAuthFrom value"));
     }
     update.image = image_options(&api, &request)?;
@@ -140,11 +131,7 @@ fn needs_resolving(
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    request
-        .cluster()
-        .await?
-        .remove_service(request.key())
-        .await?;
+    request.cluster().await?.remove_service(request.key()).await?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -152,9 +139,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
 fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Error> {
     let credentials = credentials::of(&request.headers).map(|credentials| {
         let json = serde_json::to_vec(&credentials).expect("texts become JSON");
-        let sealed = api
-            .seal_key()
-            .seal(CREDENTIALS_CONTEXT.as_bytes(), Plain::new(json));
+        let sealed = api.seal_key().seal(CREDENTIALS_CONTEXT.as_bytes(), Plain::new(json));
         sealed.map_err(|error| Error::internal(error.to_string()))
     });
     Ok(ImageOptions {

@@ -60,11 +60,7 @@ impl Containers {
                 format!("{SESSIONS_MAX} clients are connected to containers: end one of them");
             Error::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })?;
-        Ok(Slot {
-            sessions: self.sessions.clone(),
-            permit,
-            stop: self.stop.clone(),
-        })
+        Ok(Slot { sessions: self.sessions.clone(), permit, stop: self.stop.clone() })
     }
 }
 

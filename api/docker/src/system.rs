@@ -35,10 +35,7 @@ pub(crate) async fn ping(request: Request) -> Answer {
     let headers = response.headers_mut();
     for (name, value) in [
         (header::CONTENT_TYPE.as_str(), "text/plain; charset=utf-8"),
-        (
-            header::CACHE_CONTROL.as_str(),
-            "no-cache, no-store, must-revalidate",
-        ),
+        (header::CACHE_CONTROL.as_str(), "no-cache, no-store, must-revalidate"),
         (header::PRAGMA.as_str(), "no-cache"),
         ("builder-version", "2"),
         ("swarm", swarm),
@@ -154,23 +151,15 @@ fn registry_config(options: &registry::Options) -> Value {
 
 /// The numbers of containers and images. A machine that runs no containers has none.
 async fn counts(request: &Request) -> Info {
-    let options = ListOptions {
-        all: true,
-        with_size: false,
-        with_details: false,
-    };
+    let options = ListOptions { all: true, with_size: false, with_details: false };
     let machine = &request.api.machine;
     let containers = machine.containers.list(options).await.unwrap_or_default();
     let images = machine.images.list().await;
     let count = |states: &[State]| {
         let all = containers.iter();
-        all.filter(|container| states.contains(&container.state))
-            .count()
+        all.filter(|container| states.contains(&container.state)).count()
     };
-    let (running, paused) = (
-        count(&[State::Running, State::Restarting]),
-        count(&[State::Paused]),
-    );
+    let (running, paused) = (count(&[State::Running, State::Restarting]), count(&[State::Paused]));
     Info {
         containers: containers.len(),
         containers_running: running,
@@ -187,9 +176,7 @@ fn engine_id(hostname: &str, state_dir: &Path) -> String {
     let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
     let seed = format!("{machine} {hostname} {}", state_dir.display());
     let hex = oci::Digest::of(seed.as_bytes()).hex();
-    [0..8, 8..12, 12..16, 16..20, 20..32]
-        .map(|part| &hex[part])
-        .join("-")
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
 }
 
 /// A property of the installed system.
@@ -210,10 +197,7 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
         error: node.error,
         ..SwarmInfo::default()
     };
-    let manager = |addr: &String| RemoteManager {
-        node_id: String::new(),
-        addr: addr.clone(),
-    };
+    let manager = |addr: &String| RemoteManager { node_id: String::new(), addr: addr.clone() };
     info.remote_managers = node.managers.iter().map(manager).collect();
     let Some(api) = request.unconfirmed_cluster() else {
         if node.is_manager && node.state == LocalState::Active && !node.is_changing_role {
@@ -228,10 +212,7 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
         return info;
     }
     if let (Ok(cluster), Ok(list)) = (api.cluster(), api.list_nodes(&[])) {
-        let managers = list
-            .nodes
-            .iter()
-            .filter(|view| view.node.spec.role == NodeRole::Manager);
+        let managers = list.nodes.iter().filter(|view| view.node.spec.role == NodeRole::Manager);
         let addresses = managers.filter_map(|view| {
             Some(RemoteManager {
                 node_id: view.node.id.to_string(),

@@ -20,10 +20,8 @@ pub(crate) async fn list(request: Request) -> Answer {
     let (services, nodes) = (filters.take("service"), filters.take("node"));
     let runtimes = filters.take("runtime");
     let is_current = filters.take_flag("_up-to-date")?;
-    let labels = filters.take("label").into_iter().map(|value| Filter {
-        key: "label".to_owned(),
-        value,
-    });
+    let labels =
+        filters.take("label").into_iter().map(|value| Filter { key: "label".to_owned(), value });
     let labels: Vec<Filter> = labels.collect();
     let mut tasks = match is_selected(&runtimes, |runtime| runtime == "container") {
         true => api.list_tasks(&services, &nodes, filters.as_slice())?,

@@ -10,13 +10,9 @@ pub(crate) fn point(text: &str) -> Result<Timestamp, String> {
         return Ok(Timestamp::default());
     }
     if !seconds.is_empty() && is_number(seconds) && is_number(fraction) && fraction.len() <= 9 {
-        let seconds: u64 = seconds
-            .parse()
-            .map_err(|_| format!("{text:?} is too large"))?;
+        let seconds: u64 = seconds.parse().map_err(|_| format!("{text:?} is too large"))?;
         let nanos: u64 = format!("{fraction:0<9}").parse().unwrap_or_default();
-        return Ok(Timestamp(
-            Timestamp::from_secs(seconds).0.saturating_add(nanos),
-        ));
+        return Ok(Timestamp(Timestamp::from_secs(seconds).0.saturating_add(nanos)));
     }
     text.parse()
 }

@@ -55,11 +55,7 @@ pub(crate) async fn receive<F: Future, E: Display>(
             }
         }
     };
-    let reading = read(Upload {
-        chunks: receiver,
-        chunk: Bytes::new(),
-        is_complete: false,
-    });
+    let reading = read(Upload { chunks: receiver, chunk: Bytes::new(), is_complete: false });
     let result = tokio::select! {
         result = reading => result,
         never = feeding => never,

@@ -70,9 +70,7 @@ mod tests {
     fn versions_are_optional_and_limited() {
         let split = |path| {
             Version::split(path).map(|found| {
-                found
-                    .map(|(version, rest)| (version.0, rest))
-                    .map_err(|error| error.to_string())
+                found.map(|(version, rest)| (version.0, rest)).map_err(|error| error.to_string())
             })
         };
         assert_eq!(Version::MAX.to_string(), Version::MAX_TEXT);
@@ -92,13 +90,7 @@ mod tests {
             let problem = split(path).unwrap().unwrap_err();
             assert!(problem.contains(words), "{path}: {problem}");
         }
-        for path in [
-            "/v1./info",
-            "/v.1/info",
-            "/va.b/info",
-            "/v1.-1/info",
-            "/v1.+1/x",
-        ] {
+        for path in ["/v1./info", "/v.1/info", "/va.b/info", "/v1.-1/info", "/v1.+1/x"] {
             assert_eq!(split(path), None, "{path}");
         }
     }

@@ -88,10 +88,7 @@ pub(crate) async fn login_registry(
     api: &ControlApi,
     request: wire::LoginRegistryRequest,
 ) -> Result<wire::LoginRegistryResponse, Error> {
-    let wire::LoginRegistryRequest {
-        registry,
-        credentials,
-    } = request;
+    let wire::LoginRegistryRequest { registry, credentials } = request;
     api.login_registry(&registry, &credentials).await?;
     Ok(wire::LoginRegistryResponse {})
 }
@@ -114,9 +111,7 @@ pub(crate) async fn list_registries(
         username: view.username,
         updated_at: view.updated_at.0,
     });
-    Ok(wire::ListRegistriesResponse {
-        registries: registries.collect(),
-    })
+    Ok(wire::ListRegistriesResponse { registries: registries.collect() })
 }
 
 fn join_token(view: &JoinTokenView) -> wire::JoinTokenView {
@@ -129,16 +124,10 @@ fn join_token(view: &JoinTokenView) -> wire::JoinTokenView {
         uses_max: view.token.uses_max,
         uses: view.token.uses,
         invalid_reason: view.ended.unwrap_or_default().to_owned(),
-        node_id: view
-            .token
-            .node
-            .map_or_else(String::new, |id| id.to_string()),
+        node_id: view.token.node.map_or_else(String::new, |id| id.to_string()),
     }
 }
 
 fn client(view: &ClientView) -> wire::ClientView {
-    wire::ClientView {
-        id: view.id.to_string(),
-        client: Some((&view.client).into()),
-    }
+    wire::ClientView { id: view.id.to_string(), client: Some((&view.client).into()) }
 }

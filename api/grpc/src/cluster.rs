@@ -13,10 +13,7 @@ pub(crate) async fn get(
     _: wire::GetClusterRequest,
 ) -> Result<wire::GetClusterResponse, Error> {
     let cluster = Some(view(&api.cluster()?));
-    Ok(wire::GetClusterResponse {
-        cluster,
-        state_version: api.state_version().index,
-    })
+    Ok(wire::GetClusterResponse { cluster, state_version: api.state_version().index })
 }
 
 pub(crate) async fn update(

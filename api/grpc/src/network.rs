@@ -45,10 +45,7 @@ pub(crate) async fn remove(
     request: wire::RemoveNetworkRequest,
 ) -> Result<wire::RemoveNetworkResponse, Error> {
     let network = api.remove_network(&request.key).await?;
-    Ok(wire::RemoveNetworkResponse {
-        id: network.id.to_string(),
-        name: network.spec.name.clone(),
-    })
+    Ok(wire::RemoveNetworkResponse { id: network.id.to_string(), name: network.spec.name.clone() })
 }
 
 pub(crate) async fn prune(
@@ -92,9 +89,7 @@ pub(crate) async fn verify(
     api: &ControlApi,
     request: wire::VerifyNetworksRequest,
 ) -> Result<wire::VerifyNetworksResponse, Error> {
-    let checks = api
-        .verify_networks(&request.key, request.with_hosts)
-        .await?;
+    let checks = api.verify_networks(&request.key, request.with_hosts).await?;
     let nodes = checks.iter().map(Into::into).collect();
     Ok(wire::VerifyNetworksResponse { nodes })
 }
@@ -111,10 +106,7 @@ fn view(view: &NetworkView) -> wire::NetworkView {
 
 fn usage(used: &SubnetUsage) -> wire::SubnetUsage {
     let count = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
-    wire::SubnetUsage {
-        addresses: count(used.addresses),
-        free: count(used.free),
-    }
+    wire::SubnetUsage { addresses: count(used.addresses), free: count(used.free) }
 }
 
 fn service(service: &NetworkService) -> wire::NetworkService {

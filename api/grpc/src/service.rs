@@ -98,10 +98,7 @@ pub(crate) async fn rebalance(
         from: it.from,
         to: it.to,
     });
-    Ok(wire::RebalanceResponse {
-        moves: moves.collect(),
-        skipped: plan.skipped,
-    })
+    Ok(wire::RebalanceResponse { moves: moves.collect(), skipped: plan.skipped })
 }
 
 pub(crate) async fn plan(
@@ -132,11 +129,7 @@ pub(crate) async fn list_tasks(
     api: &ControlApi,
     request: wire::ListTasksRequest,
 ) -> Result<wire::ListTasksResponse, Error> {
-    let wire::ListTasksRequest {
-        services,
-        nodes,
-        filters: selected,
-    } = request;
+    let wire::ListTasksRequest { services, nodes, filters: selected } = request;
     let tasks = api.list_tasks(&services, &nodes, &filters(selected))?;
     let tasks = tasks.iter().map(|task| (&**task).into()).collect();
     Ok(wire::ListTasksResponse { tasks })

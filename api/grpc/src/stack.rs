@@ -24,10 +24,7 @@ pub(crate) async fn deploy(
         store_credentials: request.store_credentials,
     };
     match api.deploy_stack(request).await {
-        Ok(plan) => Ok(wire::DeployStackResponse {
-            plan: Some((&plan).into()),
-            problems: vec![],
-        }),
+        Ok(plan) => Ok(wire::DeployStackResponse { plan: Some((&plan).into()), problems: vec![] }),
         // Clients know the positions of the objects in the files.
         Err(Error::Objects(problems)) => Ok(wire::DeployStackResponse {
             plan: None,

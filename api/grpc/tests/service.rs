@@ -69,14 +69,8 @@ impl LeaderRequests for FakeLogs {
                 details: Default::default(),
             },
         };
-        let lines = LogBatch {
-            lines: vec![line],
-            incomplete: vec![],
-        };
-        let missing = LogBatch {
-            lines: vec![],
-            incomplete: vec!["node x is down".into()],
-        };
+        let lines = LogBatch { lines: vec![line], incomplete: vec![] };
+        let missing = LogBatch { lines: vec![], incomplete: vec!["node x is down".into()] };
         let end = Err(Error::Logs("gone".into()));
         Ok(futures::stream::iter([Ok(lines), Ok(missing), end]).boxed())
     }
@@ -92,12 +86,7 @@ struct TestServer {
 async fn serve() -> TestServer {
     let store = Store::new();
     let proposer = Arc::new(LocalProposer::new(store.clone()));
-    let api = ControlApi::new(
-        store,
-        proposer.clone(),
-        Arc::new(SingleManager),
-        Arc::new(FakeLogs),
-    );
+    let api = ControlApi::new(store, proposer.clone(), Arc::new(SingleManager), Arc::new(FakeLogs));
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("s");
     let listener = UnixListenerStream::new(UnixListener::bind(&path).unwrap());
@@ -106,12 +95,7 @@ async fn serve() -> TestServer {
         let router = Server::builder().add_routes(ControlService::routes(api));
         router.serve_with_incoming(listener).await.unwrap();
     });
-    TestServer {
-        client: connect(&path).await,
-        proposer,
-        _server: server,
-        _dir: dir,
-    }
+    TestServer { client: connect(&path).await, proposer, _server: server, _dir: dir }
 }
 
 async fn connect(path: &Path) -> ControlClient<Channel> {
@@ -125,30 +109,20 @@ async fn connect(path: &Path) -> ControlClient<Channel> {
 }
 
 fn spec(name: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        name: name.to_owned(),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
     Arc::make_mut(&mut spec.task).container.image = "web:1".into();
     spec
 }
 
 fn create(spec: &ServiceSpec) -> wire::CreateServiceRequest {
-    wire::CreateServiceRequest {
-        spec: Some(spec.into()),
-        image: None,
-    }
+    wire::CreateServiceRequest { spec: Some(spec.into()), image: None }
 }
 
 #[tokio::test]
 async fn service_is_created_watched_updated_and_removed() {
     let mut server = serve().await;
     let client = &mut server.client;
-    let created = client
-        .create_service(create(&spec("web")))
-        .await
-        .unwrap()
-        .into_inner();
+    let created = client.create_service(create(&spec("web"))).await.unwrap().into_inner();
     let service = types::Service::try_from(created.service.unwrap()).unwrap();
     assert_eq!(service.spec, spec("web"));
 
@@ -168,34 +142,19 @@ async fn service_is_created_watched_updated_and_removed() {
         image: None,
     };
     client.update_service(update.clone()).await.unwrap();
-    let second = tokio::time::timeout(Duration::from_secs(10), watch.message())
-        .await
-        .unwrap();
+    let second = tokio::time::timeout(Duration::from_secs(10), watch.message()).await.unwrap();
     let second = second.unwrap().unwrap().service.unwrap().service.unwrap();
     assert_eq!(types::Service::try_from(second).unwrap().spec, changed);
 
     let stale = client.update_service(update).await.unwrap_err();
     assert_eq!(stale.code(), Code::Aborted);
-    assert!(
-        stale
-            .message()
-            .contains("update out of sequence: service web"),
-        "{stale}"
-    );
+    assert!(stale.message().contains("update out of sequence: service web"), "{stale}");
 
     let removed = wire::RemoveServiceRequest { key: "web".into() };
-    let id = client
-        .remove_service(removed)
-        .await
-        .unwrap()
-        .into_inner()
-        .id;
+    let id = client.remove_service(removed).await.unwrap().into_inner().id;
     assert_eq!(id.parse::<ServiceId>().unwrap(), service.id);
     assert!(watch.message().await.unwrap().unwrap().service.is_none());
-    assert!(
-        watch.message().await.unwrap().is_none(),
-        "the stream ends with the service"
-    );
+    assert!(watch.message().await.unwrap().is_none(), "the stream ends with the service");
 }
 
 #[tokio::test]
@@ -211,23 +170,10 @@ async fn errors_have_status_codes() {
     assert_eq!(code(taken), Code::AlreadyExists);
     let wrong = client_of().create_service(create(&spec("web!"))).await;
     assert_eq!(code(wrong), Code::InvalidArgument);
-    let empty = client_of()
-        .create_service(wire::CreateServiceRequest::default())
-        .await;
+    let empty = client_of().create_service(wire::CreateServiceRequest::default()).await;
     assert_eq!(empty.unwrap_err().message(), "spec: is missing");
-    assert_eq!(
-        client_of()
-            .get_service(get("nope"))
-            .await
-            .unwrap_err()
-            .code(),
-        Code::NotFound
-    );
-    let id = client_of()
-        .get_service(get("web"))
-        .await
-        .unwrap()
-        .into_inner();
+    assert_eq!(client_of().get_service(get("nope")).await.unwrap_err().code(), Code::NotFound);
+    let id = client_of().get_service(get("web")).await.unwrap().into_inner();
     let service = id.service.unwrap().service.unwrap();
     let version = service.meta.unwrap().version;
     let update = |spec: &ServiceSpec, rollback| wire::UpdateServiceRequest {
@@ -238,20 +184,11 @@ async fn errors_have_status_codes() {
         rollback_to: None,
         image: None,
     };
-    let renamed = client_of()
-        .update_service(update(&spec("api"), false))
-        .await
-        .unwrap_err();
+    let renamed = client_of().update_service(update(&spec("api"), false)).await.unwrap_err();
     assert_eq!(renamed.code(), Code::Unimplemented);
-    let rolled_back = client_of()
-        .update_service(update(&spec("web"), true))
-        .await
-        .unwrap_err();
+    let rolled_back = client_of().update_service(update(&spec("web"), true)).await.unwrap_err();
     assert_eq!(rolled_back.code(), Code::FailedPrecondition);
-    let no_cluster = client_of()
-        .get_cluster(wire::GetClusterRequest {})
-        .await
-        .unwrap_err();
+    let no_cluster = client_of().get_cluster(wire::GetClusterRequest {}).await.unwrap_err();
     assert_eq!(no_cluster.code(), Code::Unavailable);
     let role = wire::RotateJoinTokenRequest { role: 9 };
     let role = client_of().rotate_join_token(role).await.unwrap_err();
@@ -263,39 +200,20 @@ async fn oversized_requests_are_rejected() {
     let mut server = serve().await;
     let mut huge = spec("web");
     Arc::make_mut(&mut huge.task).container.args = vec!["x".repeat(8 << 20)];
-    let error = server
-        .client
-        .create_service(create(&huge))
-        .await
-        .unwrap_err();
+    let error = server.client.create_service(create(&huge)).await.unwrap_err();
     assert_eq!(error.code(), Code::OutOfRange, "{error}");
 }
 
 #[tokio::test]
 async fn logs_report_missing_nodes() {
     let mut server = serve().await;
-    server
-        .client
-        .create_service(create(&spec("web")))
-        .await
-        .unwrap();
-    let request = wire::ServiceLogsRequest {
-        keys: vec!["web".into()],
-        options: None,
-    };
-    let mut logs = server
-        .client
-        .service_logs(request)
-        .await
-        .unwrap()
-        .into_inner();
+    server.client.create_service(create(&spec("web"))).await.unwrap();
+    let request = wire::ServiceLogsRequest { keys: vec!["web".into()], options: None };
+    let mut logs = server.client.service_logs(request).await.unwrap().into_inner();
     let first = logs.message().await.unwrap().unwrap();
     assert_eq!(first.lines[0].line, b"hello");
     assert_eq!(first.lines[0].stream, proto::logs::LogStream::Stderr as i32);
-    assert_eq!(
-        logs.message().await.unwrap().unwrap().incomplete,
-        ["node x is down"]
-    );
+    assert_eq!(logs.message().await.unwrap().unwrap().incomplete, ["node x is down"]);
     assert_eq!(logs.message().await.unwrap_err().code(), Code::Unavailable);
 }
 
@@ -307,9 +225,7 @@ async fn earlier_clients_do_not_remove_trusted_keys() {
         public_key: include_str!("../../../base/signature/src/tests/cosign.pub").to_owned(),
         ..Default::default()
     });
-    let created = server
-        .proposer
-        .propose(vec![Action::Create(cluster.into())]);
+    let created = server.proposer.propose(vec![Action::Create(cluster.into())]);
     created.await.unwrap();
     for (replace_trusted_keys, remaining) in [(false, 1), (true, 0)] {
         let read = server.client.get_cluster(wire::GetClusterRequest {}).await;

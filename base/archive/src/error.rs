@@ -47,11 +47,7 @@ pub enum Error {
 impl Error {
     /// Creates the error of a failed file operation. `doing` is a verb.
     pub(crate) fn file(doing: &'static str, path: &Path, source: impl Into<io::Error>) -> Self {
-        Self::File {
-            doing,
-            path: path.to_owned(),
-            source: source.into(),
-        }
+        Self::File { doing, path: path.to_owned(), source: source.into() }
     }
 
     /// The system error that caused this one.

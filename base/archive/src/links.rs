@@ -23,10 +23,7 @@ struct Linked {
 impl Links {
     /// Returns the path of an earlier entry with the same file, or remembers this one.
     pub(crate) fn find(&mut self, stat: &Stat, path: &[u8]) -> Option<Vec<u8>> {
-        #[allow(
-            clippy::useless_conversion,
-            reason = "the type depends on the architecture"
-        )]
+        #[allow(clippy::useless_conversion, reason = "the type depends on the architecture")]
         let names = u64::from(stat.st_nlink);
         if names < 2 {
             return None;
@@ -43,10 +40,7 @@ impl Links {
         }
         if self.bytes < PATHS_BYTES_MAX {
             self.bytes += path.len();
-            let linked = Linked {
-                path: path.to_owned(),
-                left: names - 1,
-            };
+            let linked = Linked { path: path.to_owned(), left: names - 1 };
             self.files.insert(key, linked);
         }
         None

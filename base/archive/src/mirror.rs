@@ -25,12 +25,7 @@ pub use sender::Sender;
 /// A digest of the names, types, modes, owners, sizes and times of all files in a directory, except sockets.
 pub fn fingerprint(directory: &Path) -> io::Result<[u8; 32]> {
     let mut digest = Sha256::new();
-    add(
-        &mut digest,
-        CWD,
-        directory.as_os_str().as_encoded_bytes(),
-        0,
-    )?;
+    add(&mut digest, CWD, directory.as_os_str().as_encoded_bytes(), 0)?;
     Ok(digest.finalize().into())
 }
 

@@ -122,10 +122,7 @@ impl<W: Write> Packer<W> {
 
     fn children(&mut self, path: &[u8], directory: &Node, depth: usize) -> io::Result<()> {
         if depth > DEPTH_MAX {
-            let reason = format!(
-                "{} lies more than {DEPTH_MAX} directories deep",
-                printable(path)
-            );
+            let reason = format!("{} lies more than {DEPTH_MAX} directories deep", printable(path));
             return Err(io::Error::new(ErrorKind::InvalidFilename, reason));
         }
         let mut dir = Dir::new(directory.open_directory().map_err(|e| at(path, e))?)?;
@@ -138,10 +135,7 @@ impl<W: Write> Packer<W> {
             if names.is_empty() {
                 return Ok(());
             }
-            let bytes: usize = names
-                .iter()
-                .map(|name| size_of_val(name) + name.len())
-                .sum();
+            let bytes: usize = names.iter().map(|name| size_of_val(name) + name.len()).sum();
             self.names_bytes += bytes;
             for names in names.chunks(small::FILES_MAX) {
                 let mut read = match self.is_layer && depth <= small::DEPTH_MAX {
@@ -253,11 +247,7 @@ impl<W: Write> Packer<W> {
         let mut records = self.records(&file, stat)?;
         let size = u64::try_from(stat.st_size).unwrap_or_default();
         let used = u64::try_from(stat.st_blocks).unwrap_or_default() * BLOCK_BYTES;
-        let holes_min = if self.is_exact {
-            EXACT_HOLES_BYTES_MIN
-        } else {
-            HOLES_BYTES_MIN
-        };
+        let holes_min = if self.is_exact { EXACT_HOLES_BYTES_MIN } else { HOLES_BYTES_MIN };
         if self.is_layer || size.saturating_sub(used) < holes_min {
             self.extended(&records)?;
             self.header(path, EntryType::Regular, stat, b"", size)?;
@@ -319,9 +309,7 @@ impl<W: Write> Packer<W> {
     /// Writes the end of the archive.
     pub fn finish(mut self) -> io::Result<W> {
         self.out.write_all(&[0; 2 * BLOCK_BYTES as usize])?;
-        self.out
-            .into_inner()
-            .map_err(io::IntoInnerError::into_error)
+        self.out.into_inner().map_err(io::IntoInnerError::into_error)
     }
 }
 
@@ -348,8 +336,7 @@ pub(crate) fn child_path(directory: &[u8], name: &[u8]) -> Vec<u8> {
 /// Whether another program has removed or replaced a file in the meantime.
 pub(crate) fn is_gone(error: &io::Error) -> bool {
     let gone = [Errno::NOENT, Errno::NOTDIR, Errno::STALE];
-    gone.iter()
-        .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
+    gone.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
 /// Adds the path to an error.

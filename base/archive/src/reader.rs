@@ -104,11 +104,7 @@ impl<R: Read> TarReader<R> {
             io::copy(&mut padding, &mut io::sink()).map_err(|e| self.read_error(e))?;
             (self.left, self.padding, self.sparse) = (0, 0, None);
             let Some(header) = self.header()? else {
-                return if pending.is_empty() {
-                    Ok(None)
-                } else {
-                    Err(self.truncated())
-                };
+                return if pending.is_empty() { Ok(None) } else { Err(self.truncated()) };
             };
             let size = self.number(&header.as_old().size, "size")?;
             self.expect_data(size);
@@ -189,9 +185,7 @@ impl<R: Read> TarReader<R> {
         }
         if !checksum_is_right(&header) {
             return Err(if is_first {
-                Error::NotTar {
-                    what: self.what.clone(),
-                }
+                Error::NotTar { what: self.what.clone() }
             } else {
                 self.bad_header("its checksum is wrong")
             });
@@ -228,9 +222,7 @@ impl<R: Read> TarReader<R> {
             self.expect_data(0);
         }
         if self.reads_acls {
-            pending
-                .convert_acls()
-                .map_err(|reason| self.bad_entry(&path, &reason))?;
+            pending.convert_acls().map_err(|reason| self.bad_entry(&path, &reason))?;
         }
         let old = header.as_old();
         Ok(Entry {
@@ -261,14 +253,8 @@ impl<R: Read> TarReader<R> {
             b'0' | 0 | b'7' | b'S' => Kind::File,
             b'1' => Kind::Hardlink { target },
             b'2' => Kind::Symlink { target },
-            b'3' => Kind::CharDevice {
-                major: device(major)?,
-                minor: device(minor)?,
-            },
-            b'4' => Kind::BlockDevice {
-                major: device(major)?,
-                minor: device(minor)?,
-            },
+            b'3' => Kind::CharDevice { major: device(major)?, minor: device(minor)? },
+            b'4' => Kind::BlockDevice { major: device(major)?, minor: device(minor)? },
             b'5' => Kind::Directory,
             b'6' => Kind::Fifo,
             other => {
@@ -294,8 +280,7 @@ impl<R: Read> TarReader<R> {
             });
         }
         let mut bytes = Vec::new();
-        self.read_to_end(&mut bytes)
-            .map_err(|e| self.read_error(e))?;
+        self.read_to_end(&mut bytes).map_err(|e| self.read_error(e))?;
         Ok(bytes)
     }
 
@@ -357,16 +342,11 @@ impl<R: Read> TarReader<R> {
     }
 
     fn truncated(&self) -> Error {
-        Error::Truncated {
-            what: self.what.clone(),
-        }
+        Error::Truncated { what: self.what.clone() }
     }
 
     fn bad_header(&self, reason: &str) -> Error {
-        Error::BadHeader {
-            what: self.what.clone(),
-            reason: reason.to_owned(),
-        }
+        Error::BadHeader { what: self.what.clone(), reason: reason.to_owned() }
     }
 
     fn bad_entry(&self, path: &[u8], reason: &str) -> Error {

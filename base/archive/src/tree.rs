@@ -165,9 +165,8 @@ impl Tree {
 
     fn walk_from_start(&mut self, names: &[&[u8]], create: bool) -> Result<bool, Error> {
         let start = Arc::clone(&self.start);
-        let names: Vec<&[u8]> = { start.iter().map(Vec::as_slice) }
-            .chain(names.iter().copied())
-            .collect();
+        let names: Vec<&[u8]> =
+            { start.iter().map(Vec::as_slice) }.chain(names.iter().copied()).collect();
         self.walk(&names, create)
     }
 
@@ -285,9 +284,7 @@ impl Tree {
     }
 
     fn current(&self) -> BorrowedFd<'_> {
-        self.open
-            .last()
-            .map_or(self.root.as_fd(), |(_, fd)| fd.as_fd())
+        self.open.last().map_or(self.root.as_fd(), |(_, fd)| fd.as_fd())
     }
 
     fn path_of(&self, name: &[u8]) -> Vec<u8> {
@@ -311,9 +308,7 @@ impl Tree {
 
     /// Creates a directory that the archive does not list, or not yet.
     fn make_directory(&mut self, name: &[u8], hides_lower: bool) -> Result<OwnedFd, Error> {
-        let fd = self
-            .new_directory(name)
-            .map_err(|e| self.failed("create a directory in", e))?;
+        let fd = self.new_directory(name).map_err(|e| self.failed("create a directory in", e))?;
         if hides_lower {
             self.set_opaque(fd.as_fd())?;
         }
@@ -344,11 +339,8 @@ impl Tree {
     fn forget_directories(&mut self, path: &[u8]) {
         // `0` follows `/` in ASCII, so this range contains all paths below.
         let below = [path, b"/"].concat()..[path, b"0"].concat();
-        let mut gone: Vec<Vec<u8>> = self
-            .directories
-            .range(below)
-            .map(|(p, _)| p.clone())
-            .collect();
+        let mut gone: Vec<Vec<u8>> =
+            self.directories.range(below).map(|(p, _)| p.clone()).collect();
         gone.push(path.to_vec());
         for path in gone {
             if self.directories.remove(&path).is_some() {
@@ -371,10 +363,8 @@ impl Tree {
 }
 
 /// Flags for opening directories without following symbolic links.
-const DIRECTORY: OFlags = OFlags::RDONLY
-    .union(OFlags::DIRECTORY)
-    .union(OFlags::NOFOLLOW)
-    .union(OFlags::CLOEXEC);
+const DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 fn is_whiteout(stat: &rustix::fs::Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice && stat.st_rdev == 0

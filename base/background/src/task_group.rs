@@ -100,10 +100,7 @@ impl TaskGroup {
     pub async fn stop(&self, timeout: Duration) {
         self.stop.cancel();
         self.tasks.close();
-        if tokio::time::timeout(timeout, self.tasks.wait())
-            .await
-            .is_err()
-        {
+        if tokio::time::timeout(timeout, self.tasks.wait()).await.is_err() {
             self.kill.cancel();
             self.tasks.wait().await;
         }

@@ -51,9 +51,7 @@ fn functions(items: TokenStream) -> TokenStream {
         }
         // Without the arrow.
         let output = with_lifetime(output.into_iter().skip(2).collect());
-        changed.extend(parse(
-            "-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output =",
-        ));
+        changed.extend(parse("-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output ="));
         changed.extend(output);
         changed.extend(parse("> + ::core::marker::Send + 'future>>"));
         changed.extend([end]);

@@ -26,10 +26,7 @@ impl fmt::Display for Warning {
 /// Finds everything that needs no values of variables.
 #[must_use]
 pub fn check(file: &Dockerfile) -> Vec<Warning> {
-    let mut found = Findings {
-        file,
-        warnings: Vec::new(),
-    };
+    let mut found = Findings { file, warnings: Vec::new() };
     found.stages();
     found.casing();
     for arg in &file.args {
@@ -52,11 +49,7 @@ struct Findings<'a> {
 impl Findings<'_> {
     fn add<T>(&mut self, rule: Rule, at: &Located<T>, message: String) {
         if !self.file.check.skips(rule, &at.comments) {
-            self.warnings.push(Warning {
-                rule,
-                message,
-                lines: at.lines,
-            });
+            self.warnings.push(Warning { rule, message, lines: at.lines });
         }
     }
 
@@ -67,11 +60,7 @@ impl Findings<'_> {
             if from.platform == "$TARGETPLATFORM" || from.platform == "${TARGETPLATFORM}" {
                 let message = "Setting platform to predefined $TARGETPLATFORM in FROM is redundant as \
                                this is the default behavior";
-                self.add(
-                    Rule::RedundantTargetPlatform,
-                    &stage.from,
-                    message.to_owned(),
-                );
+                self.add(Rule::RedundantTargetPlatform, &stage.from, message.to_owned());
             } else if !from.platform.is_empty() && !from.platform.contains('$') {
                 let platform = &from.platform;
                 let message =
@@ -153,12 +142,8 @@ impl Findings<'_> {
                 let message = "Maintainer instruction is deprecated in favor of using label";
                 self.add(Rule::MaintainerDeprecated, at, message.to_owned());
             }
-            Instruction::Env {
-                is_legacy: true, ..
-            }
-            | Instruction::Label {
-                is_legacy: true, ..
-            } => {
+            Instruction::Env { is_legacy: true, .. }
+            | Instruction::Label { is_legacy: true, .. } => {
                 let message = format!(
                     "\"{keyword} key=value\" should be used instead of legacy \"{keyword} key value\" \
                      format"
@@ -228,9 +213,7 @@ mod tests {
     fn rules(text: &str) -> Vec<String> {
         let file = crate::parse(text.as_bytes()).unwrap();
         let found = check(&file).into_iter();
-        found
-            .map(|warning| format!("{}:{}", warning.rule.name(), warning.lines.first))
-            .collect()
+        found.map(|warning| format!("{}:{}", warning.rule.name(), warning.lines.first)).collect()
     }
 
     #[test]
@@ -243,29 +226,14 @@ mod tests {
             ("FROM a\nRUN a\nrun b", &["ConsistentInstructionCasing:3"]),
             ("from a\nrun a\nRUN b", &["ConsistentInstructionCasing:3"]),
             ("FROM a\nRUN a \\\n\n b", &["NoEmptyContinuation:4"]),
-            (
-                "FROM a\nCMD [\"a\"]\nCMD [\"b\"]",
-                &["MultipleInstructionsDisallowed:2"],
-            ),
+            ("FROM a\nCMD [\"a\"]\nCMD [\"b\"]", &["MultipleInstructionsDisallowed:2"]),
             ("FROM a\nMAINTAINER me", &["MaintainerDeprecated:2"]),
             ("FROM a\nENV a b", &["LegacyKeyValueFormat:2"]),
-            (
-                "FROM a\nARG API_TOKEN PUBLIC_KEY",
-                &["SecretsUsedInArgOrEnv:2"],
-            ),
-            (
-                "FROM --platform=$TARGETPLATFORM a",
-                &["RedundantTargetPlatform:1"],
-            ),
-            (
-                "FROM --platform=linux/arm a",
-                &["FromPlatformFlagConstDisallowed:1"],
-            ),
+            ("FROM a\nARG API_TOKEN PUBLIC_KEY", &["SecretsUsedInArgOrEnv:2"]),
+            ("FROM --platform=$TARGETPLATFORM a", &["RedundantTargetPlatform:1"]),
+            ("FROM --platform=linux/arm a", &["FromPlatformFlagConstDisallowed:1"]),
             ("# check=skip=all\nFROM a AS B", &[]),
-            (
-                "FROM a\n# check=skip=MaintainerDeprecated\nMAINTAINER me",
-                &[],
-            ),
+            ("FROM a\n# check=skip=MaintainerDeprecated\nMAINTAINER me", &[]),
         ] {
             assert_eq!(rules(text), expected, "{text}");
         }
@@ -274,10 +242,7 @@ mod tests {
     #[test]
     fn rules_have_pages() {
         let page = |rule: Rule| rule.url().rsplit('/').nth(1).map(str::to_owned);
-        assert_eq!(
-            page(Rule::JSONArgsRecommended).as_deref(),
-            Some("json-args-recommended")
-        );
+        assert_eq!(page(Rule::JSONArgsRecommended).as_deref(), Some("json-args-recommended"));
         assert_eq!(page(Rule::UndefinedVar).as_deref(), Some("undefined-var"));
     }
 }

@@ -78,15 +78,9 @@ pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
         if raw.name.eq_ignore_ascii_case("FROM") {
             let from = From::parse(&raw.arguments).map_err(|problem| fail(problem.into()))?;
             if file.stages.len() == STAGES_MAX {
-                return Err(Error::new(
-                    raw.lines,
-                    format!("more than {STAGES_MAX} stages"),
-                ));
+                return Err(Error::new(raw.lines, format!("more than {STAGES_MAX} stages")));
             }
-            file.stages.push(Stage {
-                from: Located::new(from, raw),
-                instructions: Vec::new(),
-            });
+            file.stages.push(Stage { from: Located::new(from, raw), instructions: Vec::new() });
             continue;
         }
         let instruction = Instruction::parse(&raw, escape).map_err(fail)?;
@@ -120,10 +114,7 @@ pub fn parse_trigger(text: &str, lines: Lines) -> Result<Located<Instruction>, E
         .map_err(|_| in_trigger(Error::new(lines, "it must be one instruction")))?;
     let parsed = Instruction::parse(&raw, '\\');
     let parsed = parsed.map_err(|problem| in_trigger(located_error(&raw, problem)))?;
-    Ok(Located {
-        lines,
-        ..Located::new(parsed, raw)
-    })
+    Ok(Located { lines, ..Located::new(parsed, raw) })
 }
 
 fn located_error(raw: &RawInstruction, problem: Problem) -> Error {
@@ -164,9 +155,7 @@ impl From {
         };
         let name = written_name.to_lowercase();
         let is_valid = name.starts_with(|c: char| c.is_ascii_lowercase())
-            && name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         if !name.is_empty() && !is_valid {
             return Err(format!(
                 "invalid name for build stage: {written_name:?}, name can't start with a number or \
@@ -221,10 +210,7 @@ mod tests {
             ),
         ] {
             let error = parse(text.as_bytes()).unwrap_err();
-            assert_eq!(
-                (error.lines, error.message.as_str()),
-                (Some(Lines::at(line)), message)
-            );
+            assert_eq!((error.lines, error.message.as_str()), (Some(Lines::at(line)), message));
         }
     }
 
@@ -249,10 +235,7 @@ mod tests {
     fn triggers_are_single_instructions() {
         let lines = Lines::at(7);
         let trigger = parse_trigger("copy . /x", lines).unwrap();
-        assert_eq!(
-            (trigger.lines, trigger.title().as_str()),
-            (lines, "COPY . /x")
-        );
+        assert_eq!((trigger.lines, trigger.title().as_str()), (lines, "COPY . /x"));
         for text in ["", "RUN a\nRUN b", "COPY a", "NOPE"] {
             assert_eq!(parse_trigger(text, lines).unwrap_err().lines, Some(lines));
         }

@@ -13,10 +13,7 @@ impl Lines {
     /// A single line.
     #[must_use]
     pub fn at(line: usize) -> Self {
-        Self {
-            first: line,
-            last: line,
-        }
+        Self { first: line, last: line }
     }
 }
 
@@ -32,10 +29,7 @@ pub struct Error {
 impl Error {
     /// An error in these lines.
     pub fn new(lines: Lines, message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            lines: Some(lines),
-        }
+        Self { message: message.into(), lines: Some(lines) }
     }
 
     /// An error in the arguments of an instruction. The message has the number of its line, as in Docker.

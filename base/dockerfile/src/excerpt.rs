@@ -17,11 +17,7 @@ pub fn excerpt(name: &str, text: &str, lines: Lines) -> String {
     let separator = "-".repeat(20);
     let mut excerpt = format!("{name}:{}\n{separator}\n", lines.first);
     for number in shown {
-        let mark = if (lines.first..=last).contains(&number) {
-            ">>>"
-        } else {
-            "   "
-        };
+        let mark = if (lines.first..=last).contains(&number) { ">>>" } else { "   " };
         let line = format!(" {number:>3} | {mark} {}", all[number - 1]);
         let _ = writeln!(excerpt, "{}", line.trim_end());
     }
@@ -37,11 +33,7 @@ mod tests {
         let text = "FROM a\nRUN b\n\nCOPY c \\\n  d\nRUN e\n";
         for (first, last, expected) in [
             (1, 1, " 1 | >>> FROM a\n   2 |     RUN b\n   3 |\n"),
-            (
-                4,
-                5,
-                " 3 |\n   4 | >>> COPY c \\\n   5 | >>>   d\n   6 |     RUN e\n",
-            ),
+            (4, 5, " 3 |\n   4 | >>> COPY c \\\n   5 | >>>   d\n   6 |     RUN e\n"),
             (7, 9, " 5 |       d\n   6 |     RUN e\n   7 | >>>\n"),
         ] {
             let excerpt = excerpt("Dockerfile", text, Lines { first, last });

@@ -26,11 +26,7 @@ pub struct Expander<'a> {
 
 impl<'a> Expander<'a> {
     pub fn new(escape: char, lookup: &'a Lookup<'a>) -> Self {
-        Self {
-            escape,
-            lookup,
-            unset: Vec::new(),
-        }
+        Self { escape, lookup, unset: Vec::new() }
     }
 
     /// Expands a word, and removes its quotes.
@@ -50,12 +46,7 @@ impl<'a> Expander<'a> {
         if !text.contains(['$', '"', '\'', self.escape]) {
             return Ok(text.to_owned());
         }
-        let mut run = Expansion {
-            rest: text,
-            depth: 0,
-            has_quotes,
-            expander: self,
-        };
+        let mut run = Expansion { rest: text, depth: 0, has_quotes, expander: self };
         let expanded = run.until(None, false);
         expanded.map_err(|problem| {
             let start: String = text.chars().take(200).collect();
@@ -170,11 +161,7 @@ impl Expansion<'_, '_, '_> {
     fn name(&mut self) -> String {
         let is_number = self.peek().is_some_and(|c| c.is_ascii_digit());
         let is_part = |c: char| {
-            if is_number {
-                c.is_ascii_digit()
-            } else {
-                c.is_alphanumeric() || c == '_'
-            }
+            if is_number { c.is_ascii_digit() } else { c.is_alphanumeric() || c == '_' }
         };
         let end = self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
@@ -243,11 +230,7 @@ impl Expansion<'_, '_, '_> {
         }
         check_work(chars.len(), &pattern)?;
         let mut lengths = pattern.prefixes(&chars);
-        let removed = if is_longest {
-            lengths.last()
-        } else {
-            lengths.next()
-        };
+        let removed = if is_longest { lengths.last() } else { lengths.next() };
         let mut kept = chars[removed.unwrap_or(0)..].to_vec();
         if modifier == '%' {
             kept.reverse();

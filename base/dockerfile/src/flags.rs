@@ -119,10 +119,7 @@ mod tests {
         let known = [("from", Takes::Value), ("link", Takes::Switch)];
         for (text, problem) in [
             ("--frm=x", "unknown flag: --frm (did you mean from?)"),
-            (
-                "--link=no",
-                "Expecting boolean value for flag link, not: no",
-            ),
+            ("--link=no", "Expecting boolean value for flag link, not: no"),
             ("--from", "Missing a value on flag: from"),
             ("--from=a --from=b", "Duplicate flag specified: from"),
         ] {

@@ -88,10 +88,7 @@ mod tests {
         for (arguments, expected) in [
             ("<<EOF", &[("EOF", true, false)][..]),
             ("<<-'EOF' /x", &[("EOF", false, true)]),
-            (
-                "<<A cat > /d && <<\"B\" cat",
-                &[("A", true, false), ("B", false, false)],
-            ),
+            ("<<A cat > /d && <<\"B\" cat", &[("A", true, false), ("B", false, false)]),
             ("<< EOF cat", &[("EOF", true, false)]),
             ("cat <<EOF; echo", &[("EOF", true, false)]),
             ("cat 3<<EOF", &[("EOF", true, false)]),

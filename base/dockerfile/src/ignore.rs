@@ -73,11 +73,7 @@ impl Ignore {
     /// The line that leaves a file out; `None` if it belongs to the context.
     #[must_use]
     pub fn line(&self, path: &str) -> Option<usize> {
-        let last = self
-            .rules
-            .iter()
-            .rev()
-            .find(|rule| rule.pattern.covers(path));
+        let last = self.rules.iter().rev().find(|rule| rule.pattern.covers(path));
         last.filter(|rule| !rule.is_exception).map(|rule| rule.line)
     }
 
@@ -104,12 +100,7 @@ struct Line<'a> {
 impl<'a> Line<'a> {
     fn new(text: &'a str, number: usize) -> Self {
         let exception = text.strip_prefix('!').map(str::trim);
-        Self {
-            number,
-            text,
-            pattern: exception.unwrap_or(text),
-            is_exception: exception.is_some(),
-        }
+        Self { number, text, pattern: exception.unwrap_or(text), is_exception: exception.is_some() }
     }
 }
 
@@ -157,10 +148,7 @@ mod tests {
 
     #[test]
     fn malformed_patterns_name_their_line() {
-        assert_eq!(
-            Ignore::parse("a\n[b"),
-            Err("line 2: invalid pattern \"[b\"".to_owned())
-        );
+        assert_eq!(Ignore::parse("a\n[b"), Err("line 2: invalid pattern \"[b\"".to_owned()));
         assert!(Ignore::parse("!").is_err());
     }
 }

@@ -125,9 +125,7 @@ impl Instruction {
             "VOLUME" => {
                 let paths = list(some("VOLUME", rest)?, true);
                 if paths.iter().any(|path| path.trim().is_empty()) {
-                    return Err("VOLUME specified can not be an empty string"
-                        .to_owned()
-                        .into());
+                    return Err("VOLUME specified can not be an empty string".to_owned().into());
                 }
                 Self::Volume(paths)
             }
@@ -235,9 +233,8 @@ fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
 /// Flags that only a newer version of Docker or special hardware has.
 fn unsupported(flags: &Flags, names: &[(&str, &str)]) -> Result<(), Problem> {
     let found = names.iter().find(|(name, _)| flags.has(name));
-    found.map_or(Ok(()), |(name, reason)| {
-        Err(format!("--{name} is not supported: {reason}").into())
-    })
+    found
+        .map_or(Ok(()), |(name, reason)| Err(format!("--{name} is not supported: {reason}").into()))
 }
 
 /// The flag with the source of files.

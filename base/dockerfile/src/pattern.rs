@@ -145,11 +145,7 @@ mod tests {
             ("b", false, false),
         ] {
             let found = pattern.compare(path);
-            assert_eq!(
-                (found.covers, found.may_match_below),
-                (covers, below),
-                "{path}"
-            );
+            assert_eq!((found.covers, found.may_match_below), (covers, below), "{path}");
         }
     }
 }

@@ -41,10 +41,7 @@ pub(crate) struct RawInstruction {
 /// # Errors
 /// If the file is too large, or no text.
 pub fn decode(bytes: &[u8]) -> Result<String, Error> {
-    let refuse = |message: String| Error {
-        message,
-        lines: None,
-    };
+    let refuse = |message: String| Error { message, lines: None };
     if bytes.len() > FILE_BYTES_MAX {
         return Err(refuse(format!(
             "the Dockerfile has {} bytes: at most {FILE_BYTES_MAX} are supported",
@@ -85,10 +82,7 @@ pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> R
 }
 
 fn not_utf8(line: usize) -> Error {
-    Error::instruction(
-        Lines::at(line),
-        "it is not a UTF-8 text: save the file as UTF-8",
-    )
+    Error::instruction(Lines::at(line), "it is not a UTF-8 text: save the file as UTF-8")
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
@@ -98,10 +92,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
 
 /// Reads the directives, which end at the first line that is none.
 pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
-    let mut found = Directives {
-        escape: '\\',
-        check: CheckOptions::default(),
-    };
+    let mut found = Directives { escape: '\\', check: CheckOptions::default() };
     let mut seen: Vec<String> = Vec::new();
     for (at, line) in text.lines().enumerate() {
         let directive = line.trim().strip_prefix('#');
@@ -144,11 +135,7 @@ fn is_own_syntax(image: &str) -> bool {
 
 /// Splits a file into its instructions.
 pub(crate) fn instructions(text: &str, escape: char) -> Result<Vec<RawInstruction>, Error> {
-    let mut scanner = Scanner {
-        lines: text.lines().collect(),
-        next: 0,
-        escape,
-    };
+    let mut scanner = Scanner { lines: text.lines().collect(), next: 0, escape };
     let (mut found, mut comments) = (Vec::new(), Vec::new());
     while let Some(line) = scanner.take() {
         let line = line.trim_start();
@@ -206,9 +193,7 @@ impl<'a> Scanner<'a> {
         if joined.is_empty() {
             return Ok(None);
         }
-        let (name, arguments) = joined
-            .split_once(char::is_whitespace)
-            .unwrap_or((joined, ""));
+        let (name, arguments) = joined.split_once(char::is_whitespace).unwrap_or((joined, ""));
         let arguments = arguments.trim_start();
         let mut heredocs = Vec::new();
         if arguments.contains("<<") && WITH_DOCUMENTS.contains(&name.to_uppercase().as_str()) {
@@ -258,19 +243,13 @@ mod tests {
     fn scan(text: &str) -> Vec<(String, String, usize, usize)> {
         let found = instructions(text, '\\').unwrap();
         let found = found.into_iter();
-        found
-            .map(|raw| (raw.name, raw.arguments, raw.lines.first, raw.lines.last))
-            .collect()
+        found.map(|raw| (raw.name, raw.arguments, raw.lines.first, raw.lines.last)).collect()
     }
 
     #[test]
     fn continued_lines_are_joined() {
         let text = "\n  RUN a \\  \n# no\n  b \\\n\n c # yes\n\\\nENV x\\\\\nCMD y \\";
-        let expected = [
-            ("RUN", "a   b  c # yes", 2, 6),
-            ("ENV", r"x\\", 7, 8),
-            ("CMD", "y", 9, 9),
-        ];
+        let expected = [("RUN", "a   b  c # yes", 2, 6), ("ENV", r"x\\", 7, 8), ("CMD", "y", 9, 9)];
         let expected = expected.map(|(a, b, c, d)| (a.to_owned(), b.to_owned(), c, d));
         assert_eq!(scan(text), expected);
     }
@@ -307,17 +286,10 @@ mod tests {
     #[test]
     fn directives_are_at_the_start() {
         let escape = |text| directives(text).map(|found| found.escape);
-        assert_eq!(
-            escape("# syntax = docker/dockerfile:1\n#ESCAPE=`\n"),
-            Ok('`')
-        );
+        assert_eq!(escape("# syntax = docker/dockerfile:1\n#ESCAPE=`\n"), Ok('`'));
         assert_eq!(escape("# comment\n# escape=`\n"), Ok('\\'));
         assert_eq!(escape("# a=b\n# escape=`\n"), Ok('\\'));
-        for wrong in [
-            "# escape=x",
-            "# escape=`\n# escape=`",
-            "# syntax=example.com/other",
-        ] {
+        for wrong in ["# escape=x", "# escape=`\n# escape=`", "# syntax=example.com/other"] {
             assert!(escape(wrong).is_err(), "{wrong}");
         }
     }

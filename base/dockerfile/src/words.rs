@@ -59,10 +59,7 @@ pub(crate) fn pairs(instruction: &str, text: &str, escape: char) -> Result<Pairs
             word.escape_debug()
         )),
     };
-    Ok(Pairs {
-        pairs: words.iter().map(pair).collect::<Result<_, _>>()?,
-        is_legacy: false,
-    })
+    Ok(Pairs { pairs: words.iter().map(pair).collect::<Result<_, _>>()?, is_legacy: false })
 }
 
 #[cfg(test)]
@@ -74,10 +71,7 @@ mod tests {
         for (text, expected) in [
             ("", &[][..]),
             ("  a  b ", &["a", "b"]),
-            (
-                r#"A="b c" D='e f'g "" "#,
-                &[r#"A="b c""#, "D='e f'g", r#""""#],
-            ),
+            (r#"A="b c" D='e f'g "" "#, &[r#"A="b c""#, "D='e f'g", r#""""#]),
             (r"a\ b c\", &[r"a\ b", "c"]),
             (r#""a\" b" '\' c"#, &[r#""a\" b""#, r"'\'", "c"]),
             ("\\", &[]),

@@ -45,12 +45,7 @@ pub struct Follower {
 impl Follower {
     pub(crate) fn new(shared: Arc<Shared>, position: u64) -> Self {
         shared.followers.fetch_add(1, Ordering::Relaxed);
-        Self {
-            count: shared.count.subscribe(),
-            position,
-            ready_at: Instant::now(),
-            shared,
-        }
+        Self { count: shared.count.subscribe(), position, ready_at: Instant::now(), shared }
     }
 
     /// Returns the next events if there are any.
@@ -98,12 +93,7 @@ impl Follower {
         now: Timestamp,
     ) -> impl Stream<Item = Batch> + Send + 'static {
         let end = query.until.map(|until| Instant::now() + until.since(now));
-        let matching = Matching {
-            follower: self,
-            query,
-            end,
-            is_over: false,
-        };
+        let matching = Matching { follower: self, query, end, is_over: false };
         futures::stream::unfold(matching, |mut matching| async {
             let batch = matching.next().await?;
             Some((batch, matching))
@@ -192,11 +182,7 @@ mod tests {
         let mut readers: Vec<Follower> = (0..1000).map(|_| journal.follow()).collect();
         let reader = &mut readers[0];
         report(&journal, 0..1);
-        assert_eq!(
-            ids(&reader.next().await),
-            ["0"],
-            "the first event is not delayed"
-        );
+        assert_eq!(ids(&reader.next().await), ["0"], "the first event is not delayed");
         report(&journal, 1..2);
         assert!(reader.changed().now_or_never().is_none());
         tokio::time::advance(PACE_MAX).await;
@@ -213,14 +199,9 @@ mod tests {
             until: Some(Timestamp::from_secs(4)),
             ..EventQuery::default()
         };
-        let past = journal
-            .watch(query.clone(), Timestamp::from_secs(9))
-            .unwrap();
+        let past = journal.watch(query.clone(), Timestamp::from_secs(9)).unwrap();
         let batches: Vec<Batch> = past.collect().await;
-        assert_eq!(
-            batches.iter().flat_map(ids).collect::<Vec<_>>(),
-            ["2", "3", "4"]
-        );
+        assert_eq!(batches.iter().flat_map(ids).collect::<Vec<_>>(), ["2", "3", "4"]);
 
         // The end is in one second.
         let mut present = journal.watch(query, Timestamp::from_secs(3)).unwrap();

@@ -85,22 +85,14 @@ impl Journal {
     /// Creates the journal of a machine whose daemon starts now.
     #[must_use]
     pub fn starting_at(now: Timestamp) -> Self {
-        Self::after(EventIndex {
-            entry: now.0 / 1_000_000_000,
-            number: 0,
-        })
+        Self::after(EventIndex { entry: now.0 / 1_000_000_000, number: 0 })
     }
 
     /// Creates a journal that continues after an event that it does not contain.
     #[must_use]
     pub fn after(last: EventIndex) -> Self {
-        let recent = Recent {
-            events: VecDeque::new(),
-            bytes: 0,
-            dropped: 0,
-            dropped_until: last,
-            last,
-        };
+        let recent =
+            Recent { events: VecDeque::new(), bytes: 0, dropped: 0, dropped_until: last, last };
         Self {
             shared: Arc::new(Shared {
                 recent: Mutex::new(recent),
@@ -235,30 +227,19 @@ mod tests {
         let large = "x".repeat(BYTES_MAX / 4);
         (0..10).for_each(|id| journal.report(event(id).with("label", &large)));
         let recent = journal.shared.recent();
-        assert_eq!(
-            (recent.events.len(), recent.count()),
-            (3, EVENTS_MAX as u64 + 20)
-        );
+        assert_eq!((recent.events.len(), recent.count()), (3, EVENTS_MAX as u64 + 20));
         assert!(recent.bytes <= BYTES_MAX);
     }
 
     #[test]
     fn repeated_events_are_ignored() {
         let journal = Journal::after("7.3".parse().unwrap());
-        let with_index = |text: &str| Event {
-            index: text.parse().unwrap(),
-            ..event(1)
-        };
+        let with_index = |text: &str| Event { index: text.parse().unwrap(), ..event(1) };
         journal.record(["7.2", "7.3", "7.4", "9.0"].map(with_index));
         journal.record(["7.4", "9.0", "9.1"].map(with_index));
         let mut follower = journal.follow_all();
-        let indexes: Vec<String> = follower
-            .take()
-            .unwrap()
-            .events
-            .iter()
-            .map(|event| event.index.to_string())
-            .collect();
+        let indexes: Vec<String> =
+            follower.take().unwrap().events.iter().map(|event| event.index.to_string()).collect();
         assert_eq!(indexes, ["7.4", "9.0", "9.1"]);
         assert!(journal.follow_after("7.2".parse().unwrap()).is_err());
         let mut rest = journal.follow_after("7.4".parse().unwrap()).unwrap();

@@ -34,11 +34,7 @@ impl Backoff {
     /// Creates the delays between `min` and `max`, which are means.
     #[must_use]
     pub const fn new(min: Duration, max: Duration) -> Self {
-        Self {
-            min,
-            max,
-            failures: 0,
-        }
+        Self { min, max, failures: 0 }
     }
 
     /// The delay after another failure. `random` is a random number, see [`random`].

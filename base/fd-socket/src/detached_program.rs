@@ -29,11 +29,7 @@ impl DetachedProgram {
         for byte in &Sha256::digest(std::fs::read(copy.path())?)[..RELEASE_BYTES] {
             let _ = write!(release, "{byte:02x}");
         }
-        Ok(Self {
-            name,
-            copy,
-            release,
-        })
+        Ok(Self { name, copy, release })
     }
 
     /// Digest of the program.

@@ -51,12 +51,7 @@ impl Channel {
     /// A channel over a connected socket.
     #[must_use]
     pub fn new(stream: UnixStream) -> Self {
-        Self {
-            stream,
-            received: BytesMut::new(),
-            descriptors: VecDeque::new(),
-            is_at_end: false,
-        }
+        Self { stream, received: BytesMut::new(), descriptors: VecDeque::new(), is_at_end: false }
     }
 
     /// Receives the next message; `None` after the other side has closed the connection. Cancel
@@ -123,10 +118,7 @@ impl Channel {
             return Ok(None);
         };
         let [a, b, c, d, count] = *header;
-        let (length, count) = (
-            u32::from_be_bytes([a, b, c, d]) as usize,
-            usize::from(count),
-        );
+        let (length, count) = (u32::from_be_bytes([a, b, c, d]) as usize, usize::from(count));
         if length > MESSAGE_BYTES_MAX || count > DESCRIPTORS_MAX {
             let what = format!("a frame of {length} bytes with {count} descriptors");
             return Err(io::Error::new(ErrorKind::InvalidData, what));
@@ -155,9 +147,8 @@ impl Channel {
         let mut buffer = [0; READ_BYTES];
         while self.received.len() < PENDING_BYTES_MAX {
             let (stream, descriptors) = (&self.stream, &mut self.descriptors);
-            let read = stream.try_io(Interest::READABLE, || {
-                crate::receive(stream, &mut buffer, descriptors)
-            });
+            let read = stream
+                .try_io(Interest::READABLE, || crate::receive(stream, &mut buffer, descriptors));
             match read {
                 Ok(0) => {
                     self.is_at_end = true;
@@ -174,10 +165,9 @@ impl Channel {
 
 fn encode(message: &impl Message, descriptors: usize) -> io::Result<Vec<u8>> {
     let length = message.encoded_len();
-    let (true, Ok(count)) = (
-        length <= MESSAGE_BYTES_MAX && descriptors <= DESCRIPTORS_MAX,
-        u8::try_from(descriptors),
-    ) else {
+    let (true, Ok(count)) =
+        (length <= MESSAGE_BYTES_MAX && descriptors <= DESCRIPTORS_MAX, u8::try_from(descriptors))
+    else {
         let what = format!("a message of {length} bytes with {descriptors} descriptors");
         return Err(io::Error::new(ErrorKind::InvalidInput, what));
     };
@@ -202,9 +192,7 @@ mod tests {
     }
 
     fn text(length: usize) -> Text {
-        Text {
-            text: "x".repeat(length),
-        }
+        Text { text: "x".repeat(length) }
     }
 
     fn pair() -> (Channel, Channel) {
@@ -234,10 +222,7 @@ mod tests {
             assert_eq!(frame.decode::<Text>().unwrap(), text(length));
         }
         assert_eq!(
-            frames
-                .iter()
-                .map(|frame| frame.descriptors.len())
-                .collect::<Vec<_>>(),
+            frames.iter().map(|frame| frame.descriptors.len()).collect::<Vec<_>>(),
             [0, 1, 0]
         );
         let mut copy = std::io::PipeWriter::from(frames[1].descriptors.remove(0));

@@ -16,10 +16,7 @@ pub fn connect(socket: &Path) -> io::Result<UnixStream> {
 
 /// Whether a connection failed because no process listens.
 pub fn is_not_listening(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
-    )
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
 }
 
 /// Listens on `socket` and replaces an earlier listener. Only the owner can connect.
@@ -44,15 +41,9 @@ fn short_path(socket: &Path) -> io::Result<(OwnedFd, PathBuf)> {
     let (Some(dir), Some(name)) = (socket.parent(), socket.file_name()) else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));
     };
-    let dir = if dir.as_os_str().is_empty() {
-        Path::new(".")
-    } else {
-        dir
-    };
+    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let dir = openat(CWD, dir, flags, Mode::empty())?;
-    let path = Path::new("/proc/self/fd")
-        .join(dir.as_raw_fd().to_string())
-        .join(name);
+    let path = Path::new("/proc/self/fd").join(dir.as_raw_fd().to_string()).join(name);
     Ok((dir, path))
 }

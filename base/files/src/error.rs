@@ -18,9 +18,5 @@ pub fn failed_to(
     path: impl Into<PathBuf>,
 ) -> impl FnOnce(io::Error) -> FileError {
     let path = path.into();
-    move |source| FileError {
-        doing,
-        path,
-        source,
-    }
+    move |source| FileError { doing, path, source }
 }

@@ -26,10 +26,7 @@ const DIR_MODE: u32 = 0o700;
 /// Creates a directory and its parents with mode 0700. An existing directory gets this mode as
 /// well, but not its parents.
 pub fn create_private_dir(dir: &Path) -> io::Result<()> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(DIR_MODE)
-        .create(dir)?;
+    DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
     if std::fs::metadata(dir)?.permissions().mode() & 0o777 == DIR_MODE {
         return Ok(());
     }
@@ -110,11 +107,7 @@ impl Replacement {
     pub fn new(path: &Path) -> io::Result<Self> {
         let (temporary, file) = create_temporary(path)?;
         let path = path.to_owned();
-        Ok(Self {
-            path,
-            temporary,
-            file,
-        })
+        Ok(Self { path, temporary, file })
     }
 
     pub fn append(&mut self, content: &[u8]) -> io::Result<()> {
@@ -158,9 +151,8 @@ fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
 
 fn write_temporary(path: &Path, content: &[u8], is_synced: bool) -> io::Result<PathBuf> {
     let (temporary, mut file) = create_temporary(path)?;
-    let written = file
-        .write_all(content)
-        .and_then(|()| if is_synced { file.sync_all() } else { Ok(()) });
+    let written =
+        file.write_all(content).and_then(|()| if is_synced { file.sync_all() } else { Ok(()) });
     or_removed(&temporary, written)?;
     Ok(temporary)
 }
@@ -208,10 +200,7 @@ mod tests {
         assert_eq!(mode(&path), 0o600);
         assert_eq!(io::read_to_string(&mut reader).unwrap(), "old");
         replace_volatile(&path, b"newer").unwrap();
-        assert_eq!(
-            create(&path, b"").unwrap_err().kind(),
-            ErrorKind::AlreadyExists
-        );
+        assert_eq!(create(&path, b"").unwrap_err().kind(), ErrorKind::AlreadyExists);
         assert_eq!(std::fs::read(&path).unwrap(), b"newer");
         remove(&path).unwrap();
         remove(&path).unwrap();

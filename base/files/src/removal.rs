@@ -20,10 +20,8 @@ use rustix::path::Arg;
 /// Directories that are open at the same time.
 const DEPTH_MAX: usize = 32;
 
-const DIRECTORY: OFlags = OFlags::RDONLY
-    .union(OFlags::DIRECTORY)
-    .union(OFlags::NOFOLLOW)
-    .union(OFlags::CLOEXEC);
+const DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Removes a file or a directory with everything in it. Succeeds if there is nothing at `path`.
 ///
@@ -46,12 +44,7 @@ pub fn remove_tree_at(dir: BorrowedFd<'_>, path: impl Arg + Copy) -> io::Result<
     };
     let mut moved = 0;
     loop {
-        let mut pass = Pass {
-            top: top.as_fd(),
-            moved,
-            has_progress: false,
-            failure: None,
-        };
+        let mut pass = Pass { top: top.as_fd(), moved, has_progress: false, failure: None };
         pass.run()?;
         moved = pass.moved;
         match unlinkat(dir, path, AtFlags::REMOVEDIR) {
@@ -109,10 +102,7 @@ struct Level {
 
 impl Pass<'_> {
     fn run(&mut self) -> io::Result<()> {
-        let mut levels = vec![Level {
-            dir: Dir::read_from(self.top)?,
-            name: CString::default(),
-        }];
+        let mut levels = vec![Level { dir: Dir::read_from(self.top)?, name: CString::default() }];
         while let Some(level) = levels.last_mut() {
             match level.dir.read() {
                 Some(Ok(entry)) => {
@@ -122,10 +112,7 @@ impl Pass<'_> {
                     }
                     let is_deepest = levels.len() == DEPTH_MAX;
                     if let Some(child) = self.remove(&levels, name, entry.file_type(), is_deepest) {
-                        levels.push(Level {
-                            dir: Dir::new(child)?,
-                            name: name.to_owned(),
-                        });
+                        levels.push(Level { dir: Dir::new(child)?, name: name.to_owned() });
                     }
                 }
                 Some(Err(errno)) => {

@@ -38,10 +38,7 @@ pub fn check(state_dir: &Path) -> Option<Finding> {
     let shortage = shortage(dir)?;
     Some(Finding::error(
         "disk",
-        format!(
-            "{shortage} in {}: the node accepts no new tasks",
-            dir.display()
-        ),
+        format!("{shortage} in {}: the node accepts no new tasks", dir.display()),
         "run `swarmctl system prune --all`, remove unused services or enlarge the disk",
     ))
 }
@@ -65,10 +62,7 @@ mod tests {
             (stat(200, 10, 100, 5), None),
             (stat(200, 9, 100, 5), Some("9 MiB of 200 MiB left")),
             (stat(1_000_000, 1024, 0, 0), None),
-            (
-                stat(1_000_000, 1023, 0, 0),
-                Some("1023 MiB of 1000000 MiB left"),
-            ),
+            (stat(1_000_000, 1023, 0, 0), Some("1023 MiB of 1000000 MiB left")),
             (stat(200, 100, 100, 4), Some("4 of 100 inodes left")),
             (stat(200, 100, 9_000_000, 10_000), None),
             (stat(0, 0, 0, 0), None),

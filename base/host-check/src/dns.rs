@@ -19,10 +19,7 @@ const QUERY: [u8; 17] = [
 pub(crate) fn check() -> Option<Finding> {
     let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let servers = servers(&text);
-    if servers
-        .iter()
-        .any(|server| responds(SocketAddr::new(*server, 53)))
-    {
+    if servers.iter().any(|server| responds(SocketAddr::new(*server, 53))) {
         return None;
     }
     let problem = match servers.first() {

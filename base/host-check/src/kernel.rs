@@ -10,18 +10,10 @@ const PROFILE: &str = "swarmd-container";
 /// A module, a function that only exists with it, and the consequence if it is missing.
 const MODULES: [(&str, &str, &str); 5] = [
     ("overlay", "ovl_fill_super", "containers cannot start"),
-    (
-        "nf_tables",
-        "nf_tables_newtable",
-        "services have no load balancing and no published ports",
-    ),
+    ("nf_tables", "nf_tables_newtable", "services have no load balancing and no published ports"),
     ("bridge", "br_dev_xmit", "containers have no networks"),
     ("vxlan", "vxlan_xmit", "overlay networks do not work"),
-    (
-        "tun",
-        "tun_chr_open",
-        "tasks on encrypted networks cannot start on this node",
-    ),
+    ("tun", "tun_chr_open", "tasks on encrypted networks cannot start on this node"),
 ];
 
 /// Controllers for the limits of services.
@@ -192,11 +184,7 @@ mod tests {
             ("N\n", "/usr/bin/man (enforce)\n", false),
             ("Y\n", "", false),
         ] {
-            assert_eq!(
-                apparmor(enabled, profiles).is_some(),
-                expected,
-                "{profiles}"
-            );
+            assert_eq!(apparmor(enabled, profiles).is_some(), expected, "{profiles}");
         }
     }
 

@@ -25,9 +25,7 @@ pub fn check(state_dir: &Path, now: Timestamp) -> Vec<Finding> {
     findings.extend(user_namespace::check());
     findings.extend(disk::check(state_dir));
     findings.extend(clock(now));
-    findings.extend(hostname(
-        &rustix::system::uname().nodename().to_string_lossy(),
-    ));
+    findings.extend(hostname(&rustix::system::uname().nodename().to_string_lossy()));
     findings.extend(dns::check());
     findings.extend(installation(Path::new(INCOMPLETE)));
     findings

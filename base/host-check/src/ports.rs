@@ -13,9 +13,7 @@ pub(crate) fn check() -> Vec<Finding> {
     let udp = [GOSSIP_PORT, DATA_PATH_PORT_DEFAULT, ENCRYPTED_PORT].map(|port| (port, "udp"));
     let in_use = |(port, protocol): &(u16, &str)| is_in_use(*port, protocol);
     let in_use = tcp.into_iter().chain(udp).filter(in_use);
-    in_use
-        .map(|(port, protocol)| finding(port, protocol))
-        .collect()
+    in_use.map(|(port, protocol)| finding(port, protocol)).collect()
 }
 
 fn is_in_use(port: u16, protocol: &str) -> bool {
@@ -43,10 +41,8 @@ mod tests {
     fn ports_in_use_are_detected() {
         let tcp = TcpListener::bind("0.0.0.0:0").unwrap();
         let udp = UdpSocket::bind("0.0.0.0:0").unwrap();
-        let (tcp_port, udp_port) = (
-            tcp.local_addr().unwrap().port(),
-            udp.local_addr().unwrap().port(),
-        );
+        let (tcp_port, udp_port) =
+            (tcp.local_addr().unwrap().port(), udp.local_addr().unwrap().port());
         assert!(is_in_use(tcp_port, "tcp"));
         assert!(is_in_use(udp_port, "udp"));
         drop((tcp, udp));

@@ -41,17 +41,12 @@ impl RootBundle {
         }
         let certs = certificates(WHAT, &pem)?;
         if certs.len() > ROOTS_MAX {
-            return Err(refuse(format!(
-                "it contains more than {ROOTS_MAX} certificates"
-            )));
+            return Err(refuse(format!("it contains more than {ROOTS_MAX} certificates")));
         }
         for cert in &certs {
             parse_authority(cert)?;
         }
-        Ok(Self {
-            pem: pem.into(),
-            certs: certs.into(),
-        })
+        Ok(Self { pem: pem.into(), certs: certs.into() })
     }
 
     /// The exact PEM bytes.
@@ -115,8 +110,6 @@ pub(crate) fn digest(pem: &[u8]) -> [u8; 32] {
 
 impl fmt::Debug for RootBundle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootBundle")
-            .field("roots", &self.certs.len())
-            .finish_non_exhaustive()
+        f.debug_struct("RootBundle").field("roots", &self.certs.len()).finish_non_exhaustive()
     }
 }

@@ -48,29 +48,19 @@ pub(crate) fn parse_leaf(der: &[u8]) -> Result<Leaf, Error> {
     let cert = parse(der).map_err(refuse)?;
     let name = cert.subject();
     let cluster_id = only(name, "O", name.iter_organization())
-        .and_then(|o| {
-            o.parse()
-                .map_err(|e| format!("invalid cluster ID in O: {e}"))
-        })
+        .and_then(|o| o.parse().map_err(|e| format!("invalid cluster ID in O: {e}")))
         .map_err(refuse)?;
     let role = only(name, "OU", name.iter_organizational_unit())
         .and_then(|ou| role_of(ou).ok_or_else(|| format!("invalid role in OU: {ou:?}")))
         .map_err(refuse)?;
     let node_id = only(name, "CN", name.iter_common_name())
-        .and_then(|cn| {
-            cn.parse()
-                .map_err(|e| format!("invalid node ID in CN: {e}"))
-        })
+        .and_then(|cn| cn.parse().map_err(|e| format!("invalid node ID in CN: {e}")))
         .map_err(refuse)?;
     if cert.is_ca() {
         return Err(refuse("it is a CA certificate".to_owned()));
     }
     Ok(Leaf {
-        subject: Subject {
-            cluster_id,
-            role,
-            node_id,
-        },
+        subject: Subject { cluster_id, role, node_id },
         not_before: timestamp(cert.validity().not_before),
         not_after: timestamp(cert.validity().not_after),
         public_key_bits: cert.public_key().subject_public_key.data.to_vec(),
@@ -101,16 +91,10 @@ fn parse_certified(der: &[u8]) -> Result<PeerCertificate, Error> {
         return Ok(PeerCertificate::Node(parse_leaf(der)?.peer()));
     };
     let cluster_id = only(name, "O", name.iter_organization())
-        .and_then(|o| {
-            o.parse()
-                .map_err(|e| format!("invalid cluster ID in O: {e}"))
-        })
+        .and_then(|o| o.parse().map_err(|e| format!("invalid cluster ID in O: {e}")))
         .map_err(refuse)?;
     let client_id = only(name, "CN", name.iter_common_name())
-        .and_then(|cn| {
-            cn.parse()
-                .map_err(|e| format!("invalid client ID in CN: {e}"))
-        })
+        .and_then(|cn| cn.parse().map_err(|e| format!("invalid client ID in CN: {e}")))
         .map_err(refuse)?;
     if cert.is_ca() {
         return Err(refuse("it is a CA certificate".to_owned()));
@@ -145,9 +129,7 @@ pub(crate) fn parse_authority(der: &[u8]) -> Result<Authority, Error> {
     }
     let usage = cert.key_usage().map_err(|e| refuse(e.to_string()))?;
     if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
-        return Err(refuse(
-            "its key usage does not allow signing certificates".to_owned(),
-        ));
+        return Err(refuse("its key usage does not allow signing certificates".to_owned()));
     }
     Ok(Authority {
         not_after: timestamp(cert.validity().not_after),
@@ -164,10 +146,7 @@ pub(crate) fn public_key_of_csr(pem_text: &str) -> Result<rcgen::SubjectPublicKe
     }
     let block = pem::parse(pem_text).map_err(|e| refuse(e.to_string()))?;
     if block.tag() != "CERTIFICATE REQUEST" {
-        return Err(refuse(format!(
-            "it is a {}, not a CERTIFICATE REQUEST",
-            block.tag()
-        )));
+        return Err(refuse(format!("it is a {}, not a CERTIFICATE REQUEST", block.tag())));
     }
     let (rest, csr) = X509CertificationRequest::from_der(block.contents())
         .map_err(|e| refuse(format!("failed to parse it: {e}")))?;
@@ -175,19 +154,14 @@ pub(crate) fn public_key_of_csr(pem_text: &str) -> Result<rcgen::SubjectPublicKe
         return Err(refuse("trailing bytes".to_owned()));
     }
     let public_key = &csr.certification_request_info.subject_pki;
-    let curve = public_key
-        .algorithm
-        .parameters
-        .as_ref()
-        .and_then(|p| p.as_oid().ok());
+    let curve = public_key.algorithm.parameters.as_ref().and_then(|p| p.as_oid().ok());
     if public_key.algorithm.algorithm != OID_KEY_TYPE_EC_PUBLIC_KEY || curve != Some(OID_EC_P256) {
         return Err(refuse("its key is not ECDSA P-256".to_owned()));
     }
     if csr.signature_algorithm.algorithm != OID_SIG_ECDSA_WITH_SHA256 {
         return Err(refuse("it is not signed with ECDSA and SHA-256".to_owned()));
     }
-    csr.verify_signature()
-        .map_err(|_| refuse("it is not signed by its own key".to_owned()))?;
+    csr.verify_signature().map_err(|_| refuse("it is not signed by its own key".to_owned()))?;
     rcgen::SubjectPublicKeyInfo::from_der(public_key.raw).map_err(|e| refuse(e.to_string()))
 }
 
@@ -198,26 +172,16 @@ pub(crate) fn certificates(
 ) -> Result<Vec<CertificateDer<'static>>, Error> {
     let certs = CertificateDer::pem_slice_iter(text)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|e| Error::Pem {
-            what,
-            why: e.to_string(),
-        })?;
+        .map_err(|e| Error::Pem { what, why: e.to_string() })?;
     if certs.is_empty() {
-        return Err(Error::Pem {
-            what,
-            why: "it contains no certificate".to_owned(),
-        });
+        return Err(Error::Pem { what, why: "it contains no certificate".to_owned() });
     }
     Ok(certs)
 }
 
 pub(crate) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     let (rest, cert) = X509Certificate::from_der(der).map_err(|e| e.to_string())?;
-    if rest.is_empty() {
-        Ok(cert)
-    } else {
-        Err("trailing bytes".to_owned())
-    }
+    if rest.is_empty() { Ok(cert) } else { Err("trailing bytes".to_owned()) }
 }
 
 /// Returns the value of an attribute that must occur exactly once.
@@ -228,15 +192,11 @@ fn only<'a>(
     attribute: &str,
     mut values: impl Iterator<Item = &'a x509_parser::x509::AttributeTypeAndValue<'a>>,
 ) -> Result<&'a str, String> {
-    let value = values
-        .next()
-        .ok_or_else(|| format!("{name:?} has no {attribute}"))?;
+    let value = values.next().ok_or_else(|| format!("{name:?} has no {attribute}"))?;
     if values.next().is_some() {
         return Err(format!("it has more than one {attribute}"));
     }
-    value
-        .as_str()
-        .map_err(|e| format!("its {attribute} is not text: {e}"))
+    value.as_str().map_err(|e| format!("its {attribute} is not text: {e}"))
 }
 
 /// Certificates count whole seconds and can start before 1970. Neither occurs in certificates of

@@ -30,12 +30,7 @@ impl ClientCredential {
         if leaf.public_key().subject_public_key.data.as_ref() != key.public_key_bits() {
             return Err(Error::KeyMismatch { what: WHAT });
         }
-        Ok(Self {
-            identity,
-            key: Arc::new(key),
-            chain: chain.into(),
-            roots,
-        })
+        Ok(Self { identity, key: Arc::new(key), chain: chain.into(), roots })
     }
 
     /// The identity in the certificate.
@@ -60,9 +55,7 @@ impl ClientCredential {
 
 impl std::fmt::Debug for ClientCredential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ClientCredential")
-            .field(&self.identity)
-            .finish()
+        f.debug_tuple("ClientCredential").field(&self.identity).finish()
     }
 }
 
@@ -87,18 +80,13 @@ mod tests {
         };
         let key = PrivateKey::generate().unwrap();
         let day = Duration::from_secs(86_400);
-        let cert = root
-            .issue_client(&key.csr_pem().unwrap(), &subject, day, now)
-            .unwrap();
+        let cert = root.issue_client(&key.csr_pem().unwrap(), &subject, day, now).unwrap();
         let credential = ClientCredential::new(key, &cert, root.bundle().clone()).unwrap();
         let identity = credential.identity();
         assert_eq!(identity.client_id, subject.client_id);
         assert_eq!(identity.role, subject.role);
         let left = identity.cert_not_after.since(now);
-        assert!(
-            left > day - Duration::from_secs(2) && left <= day,
-            "{left:?}"
-        );
+        assert!(left > day - Duration::from_secs(2) && left <= day, "{left:?}");
         let other = PrivateKey::generate().unwrap();
         let error = ClientCredential::new(other, &cert, root.bundle().clone()).unwrap_err();
         assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");

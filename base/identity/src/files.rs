@@ -81,11 +81,7 @@ impl NodeFiles {
     /// Opens the directory, and creates it with mode 0700 if it does not exist. Completes or undoes
     /// a change that was interrupted by a crash.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, FilesError> {
-        let files = Self {
-            dir: dir.into(),
-            writer: Arc::default(),
-            unlock_key: Arc::default(),
-        };
+        let files = Self { dir: dir.into(), writer: Arc::default(), unlock_key: Arc::default() };
         files::create_private_dir(&files.dir)
             .map_err(|source| io_error("create directory", &files.dir, source))?;
         files.recover()?;
@@ -153,19 +149,13 @@ impl NodeFiles {
             return Ok(None);
         };
         let need = |name| {
-            self.read(name)?.ok_or_else(|| FilesError::Missing {
-                path: self.dir.join(name),
-            })
+            self.read(name)?.ok_or_else(|| FilesError::Missing { path: self.dir.join(name) })
         };
         let chain = need(NODE_CERT)?;
         let roots = need(ROOT_CERT)?;
         let identity = || {
             let key = PrivateKey::from_pem(&key.key_pem())?;
-            Identity::new(
-                key,
-                &String::from_utf8_lossy(&chain),
-                RootBundle::from_pem(&**roots)?,
-            )
+            Identity::new(key, &String::from_utf8_lossy(&chain), RootBundle::from_pem(&**roots)?)
         };
         identity().map(Some).map_err(|source| self.unusable(source))
     }
@@ -212,9 +202,7 @@ impl NodeFiles {
         let text = std::str::from_utf8(&bytes)
             .map_err(|e| KeyFileError::Pem(e.to_string()))
             .map_err(|source| self.bad_key_file(source))?;
-        KeyFile::parse(text)
-            .map(Some)
-            .map_err(|source| self.bad_key_file(source))
+        KeyFile::parse(text).map(Some).map_err(|source| self.bad_key_file(source))
     }
 
     /// Changes the headers of the key file atomically and durably.
@@ -245,9 +233,7 @@ impl NodeFiles {
         let _writer = self.lock_writer();
         *self.held() = None;
         for name in [NODE_KEY, NODE_CERT, ROOT_CERT] {
-            self.run(&Step::Remove {
-                name: name.to_owned(),
-            })?;
+            self.run(&Step::Remove { name: name.to_owned() })?;
             self.run(&Step::SyncDir)?;
         }
         Ok(())
@@ -256,9 +242,7 @@ impl NodeFiles {
     fn plan_save(&self, identity: &Identity) -> Result<Vec<Step>, FilesError> {
         let key_pem = identity.key().to_pem();
         let before = self.key_file()?;
-        let is_new_key = before
-            .as_ref()
-            .is_none_or(|before| before.key_pem() != key_pem);
+        let is_new_key = before.as_ref().is_none_or(|before| before.key_pem() != key_pem);
         let mut key = match before {
             Some(mut key) => key.set_key_pem(&key_pem).map(|()| key),
             None => KeyFile::parse(&key_pem),
@@ -301,9 +285,7 @@ impl NodeFiles {
     /// The remaining steps of an interrupted change.
     fn plan_recovery(&self) -> Result<Vec<Step>, FilesError> {
         let mut steps: Vec<_> = [ROOT_CERT, NODE_CERT, NODE_KEY]
-            .map(|name| Step::Remove {
-                name: step::tmp_of(name),
-            })
+            .map(|name| Step::Remove { name: step::tmp_of(name) })
             .into();
         if self.is_locked()? {
             return Ok(steps);
@@ -320,13 +302,9 @@ impl NodeFiles {
             // The node certificate is removed first. Root CA certificates without one have no
             // effect and are removed at the next start.
             steps.extend([
-                Step::Remove {
-                    name: NODE_CERT_STAGED.to_owned(),
-                },
+                Step::Remove { name: NODE_CERT_STAGED.to_owned() },
                 Step::SyncDir,
-                Step::Remove {
-                    name: ROOT_CERT_STAGED.to_owned(),
-                },
+                Step::Remove { name: ROOT_CERT_STAGED.to_owned() },
                 Step::SyncDir,
             ]);
         }
@@ -374,9 +352,7 @@ impl NodeFiles {
     }
 
     fn need_key_file(&self) -> Result<KeyFile, FilesError> {
-        self.key_file()?.ok_or_else(|| FilesError::Missing {
-            path: self.dir.join(NODE_KEY),
-        })
+        self.key_file()?.ok_or_else(|| FilesError::Missing { path: self.dir.join(NODE_KEY) })
     }
 
     fn lock_writer(&self) -> MutexGuard<'_, ()> {
@@ -384,9 +360,7 @@ impl NodeFiles {
     }
 
     fn held(&self) -> MutexGuard<'_, Option<UnlockKey>> {
-        self.unlock_key
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unlock_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn current_key(&self) -> Option<UnlockKey> {
@@ -394,35 +368,22 @@ impl NodeFiles {
     }
 
     fn bad_key_file(&self, source: KeyFileError) -> FilesError {
-        FilesError::KeyFile {
-            path: self.dir.join(NODE_KEY),
-            source,
-        }
+        FilesError::KeyFile { path: self.dir.join(NODE_KEY), source }
     }
 
     fn unusable(&self, source: Error) -> FilesError {
-        FilesError::Identity {
-            dir: self.dir.clone(),
-            source,
-        }
+        FilesError::Identity { dir: self.dir.clone(), source }
     }
 }
 
 fn io_error(doing: &'static str, path: &Path, source: io::Error) -> FilesError {
-    FilesError::Io {
-        doing,
-        path: path.to_owned(),
-        source,
-    }
+    FilesError::Io { doing, path: path.to_owned(), source }
 }
 
 /// Renames the new files into place, the node certificate last. Until then, a crash leads to
 /// recovery.
 fn complete(roots_staged: bool) -> Vec<Step> {
-    let rename = |from: &str, to: &str| Step::Rename {
-        from: from.to_owned(),
-        to: to.to_owned(),
-    };
+    let rename = |from: &str, to: &str| Step::Rename { from: from.to_owned(), to: to.to_owned() };
     let mut steps = Vec::new();
     if roots_staged {
         steps.extend([rename(ROOT_CERT_STAGED, ROOT_CERT), Step::SyncDir]);

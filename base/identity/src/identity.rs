@@ -117,11 +117,7 @@ impl Identity {
     /// together.
     pub fn renew_at(&self, random: u32) -> Timestamp {
         let backdated = self.leaf.not_before.plus(BACKDATE);
-        let issued = if backdated < self.leaf.not_after {
-            backdated
-        } else {
-            self.leaf.not_before
-        };
+        let issued = if backdated < self.leaf.not_after { backdated } else { self.leaf.not_before };
         let life = self.leaf.not_after.since(issued);
         let share = 0.5 + 0.3 * (f64::from(random) / f64::from(u32::MAX));
         issued.plus(life.mul_f64(share))
@@ -130,9 +126,8 @@ impl Identity {
     /// The trusted root CA and the certificate issuer, as reported to the managers.
     pub fn tls_info(&self) -> TlsInfo {
         let issuer = Issuer::of_chain(&self.chain, &self.roots);
-        let (cert_issuer_subject, cert_issuer_public_key) = issuer
-            .map(|issuer| (issuer.subject, issuer.public_key))
-            .unwrap_or_default();
+        let (cert_issuer_subject, cert_issuer_public_key) =
+            issuer.map(|issuer| (issuer.subject, issuer.public_key)).unwrap_or_default();
         TlsInfo {
             trust_root_digest: self.roots.digest_text(),
             cert_issuer_subject,
@@ -172,11 +167,7 @@ pub(crate) fn check_issuer(
             .map_err(|e| rustls::Error::General(e.to_string()))?;
     let last_second = Duration::from_nanos(leaf.not_after.0).saturating_sub(Duration::from_secs(1));
     verifier
-        .verify_client_cert(
-            &chain[0],
-            &chain[1..],
-            UnixTime::since_unix_epoch(last_second),
-        )
+        .verify_client_cert(&chain[0], &chain[1..], UnixTime::since_unix_epoch(last_second))
         .map(drop)
 }
 

@@ -31,20 +31,15 @@ pub struct PrivateKey {
 impl PrivateKey {
     /// Generates an ECDSA P-256 key.
     pub fn generate() -> Result<Self, Error> {
-        let pair =
-            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|source| Error::Key {
-                doing: "generate",
-                source,
-            })?;
+        let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .map_err(|source| Error::Key { doing: "generate", source })?;
         Ok(Self { pair })
     }
 
     /// Parses an unencrypted key: PKCS #8, or OpenSSL's traditional formats SEC 1 and PKCS #1.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
         // `openssl ecparam -genkey` writes the curve before the key.
-        let text = text
-            .split_once(EC_PARAMETERS_END)
-            .map_or(text, |(_, key)| key);
+        let text = text.split_once(EC_PARAMETERS_END).map_or(text, |(_, key)| key);
         let block = pem::parse(text).map_err(unreadable)?;
         let tag = block.tag().to_owned();
         let is_encrypted = block.headers().get("DEK-Info").is_some();
@@ -74,10 +69,7 @@ impl PrivateKey {
     }
 
     fn from_der(der: &[u8]) -> Result<Self, Error> {
-        let pair = KeyPair::try_from(der).map_err(|source| Error::Key {
-            doing: "read",
-            source,
-        })?;
+        let pair = KeyPair::try_from(der).map_err(|source| Error::Key { doing: "read", source })?;
         Ok(Self { pair })
     }
 
@@ -105,18 +97,12 @@ impl PrivateKey {
         params
             .serialize_request(&self.pair)
             .and_then(|csr| csr.pem())
-            .map_err(|source| Error::Key {
-                doing: "sign a request with",
-                source,
-            })
+            .map_err(|source| Error::Key { doing: "sign a request with", source })
     }
 }
 
 fn unreadable(why: impl fmt::Display) -> Error {
-    Error::Pem {
-        what: "the private key",
-        why: why.to_string(),
-    }
+    Error::Pem { what: "the private key", why: why.to_string() }
 }
 
 impl PublicKeyData for PrivateKey {
@@ -154,10 +140,7 @@ mod tests {
     #[test]
     fn keys_in_the_format_of_openssl_are_read() {
         let curve = pem::encode(&pem::Pem::new("EC PARAMETERS", P256.to_der().unwrap()));
-        for algorithm in [
-            &rcgen::PKCS_ECDSA_P256_SHA256,
-            &rcgen::PKCS_ECDSA_P384_SHA384,
-        ] {
+        for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384] {
             let pair = KeyPair::generate_for(algorithm).unwrap();
             let wrapped = PrivateKeyInfo::try_from(pair.serialized_der()).unwrap();
             let bare = pem::encode(&pem::Pem::new(EC_KEY_TAG, wrapped.private_key));

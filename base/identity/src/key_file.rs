@@ -219,9 +219,8 @@ impl KeyFile {
     }
 
     fn number(&self, header: &'static str) -> Result<u64, KeyFileError> {
-        self.header(header).map_or(Ok(0), |text| {
-            text.parse().map_err(|_| KeyFileError::Number { header })
-        })
+        self.header(header)
+            .map_or(Ok(0), |text| text.parse().map_err(|_| KeyFileError::Number { header }))
     }
 
     fn data_key(&self, header: &'static str) -> Result<Option<DataKey>, KeyFileError> {
@@ -232,11 +231,7 @@ impl KeyFile {
         let Ok(bytes) = STANDARD.decode(text).map(Zeroizing::new) else {
             return Err(damaged);
         };
-        bytes
-            .as_slice()
-            .try_into()
-            .map(|bytes| Some(DataKey::new(bytes)))
-            .map_err(|_| damaged)
+        bytes.as_slice().try_into().map(|bytes| Some(DataKey::new(bytes))).map_err(|_| damaged)
     }
 
     fn set_data_key(&mut self, header: &'static str, key: Option<&DataKey>) {
@@ -252,10 +247,7 @@ fn encode(
 ) -> Zeroizing<String> {
     let mut block = pem::Pem::new(tag, der);
     for (name, value) in headers {
-        block
-            .headers_mut()
-            .add(name, value)
-            .expect("a header is checked before it is kept");
+        block.headers_mut().add(name, value).expect("a header is checked before it is kept");
     }
     let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     let text = Zeroizing::new(pem::encode_config(&block, config));
@@ -266,9 +258,7 @@ fn encode(
 impl fmt::Debug for KeyFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let headers: Vec<_> = self.headers.keys().collect();
-        f.debug_struct("KeyFile")
-            .field("headers", &headers)
-            .finish_non_exhaustive()
+        f.debug_struct("KeyFile").field("headers", &headers).finish_non_exhaustive()
     }
 }
 

@@ -28,11 +28,7 @@ pub const BACKDATE: Duration = Duration::from_secs(3600);
 /// tests, which cannot wait that long.
 #[must_use]
 pub fn effective_validity(requested: Duration, min: Duration) -> Duration {
-    if requested < min {
-        NODE_VALIDITY_DEFAULT
-    } else {
-        requested
-    }
+    if requested < min { NODE_VALIDITY_DEFAULT } else { requested }
 }
 
 /// A root CA certificate with its key.
@@ -79,15 +75,9 @@ impl RootCa {
         if authority.public_key_bits != key.public_key_bits() {
             return Err(Error::KeyMismatch { what: WHAT });
         }
-        let issuer = Issuer::from_ca_cert_der(root, key).map_err(|e| Error::Certificate {
-            what: WHAT,
-            why: e.to_string(),
-        })?;
-        Ok(Self {
-            issuer,
-            bundle,
-            not_after: authority.not_after,
-        })
+        let issuer = Issuer::from_ca_cert_der(root, key)
+            .map_err(|e| Error::Certificate { what: WHAT, why: e.to_string() })?;
+        Ok(Self { issuer, bundle, not_after: authority.not_after })
     }
 
     /// The root CA certificate as a bundle of trusted root CAs.
@@ -121,9 +111,7 @@ impl RootCa {
         let mut params = node_params(subject)?;
         params.serial_number = Some(random_serial()?);
         (params.not_before, params.not_after) = validity_period(now, validity, self.not_after);
-        let cert = params
-            .signed_by(&public_key, &self.issuer)
-            .map_err(Error::Sign)?;
+        let cert = params.signed_by(&public_key, &self.issuer).map_err(Error::Sign)?;
         Ok(cert.pem())
     }
 }
@@ -144,23 +132,14 @@ fn node_params(subject: &Subject) -> Result<CertificateParams, Error> {
         .collect::<Result<_, rcgen::Error>>()
         .map_err(Error::Sign)?;
     params.distinguished_name = DistinguishedName::new();
-    params
-        .distinguished_name
-        .push(DnType::OrganizationName, subject.cluster_id.to_string());
-    params
-        .distinguished_name
-        .push(DnType::OrganizationalUnitName, ou);
+    params.distinguished_name.push(DnType::OrganizationName, subject.cluster_id.to_string());
+    params.distinguished_name.push(DnType::OrganizationalUnitName, ou);
     params.distinguished_name.push(DnType::CommonName, cn);
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
-    params.key_usages = vec![
-        KeyUsagePurpose::DigitalSignature,
-        KeyUsagePurpose::KeyEncipherment,
-    ];
-    params.extended_key_usages = vec![
-        ExtendedKeyUsagePurpose::ServerAuth,
-        ExtendedKeyUsagePurpose::ClientAuth,
-    ];
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     Ok(params)
 }
 
@@ -174,10 +153,7 @@ fn validity_period(
         OffsetDateTime::UNIX_EPOCH + Duration::from_secs(Duration::from_nanos(at.0).as_secs())
     };
     let begin = Timestamp(now.0.saturating_sub(Timestamp::default().plus(BACKDATE).0));
-    (
-        since_epoch(begin),
-        since_epoch(now.plus(validity).min(latest)),
-    )
+    (since_epoch(begin), since_epoch(now.plus(validity).min(latest)))
 }
 
 /// 128 random bits, so that no two certificates of an issuer have the same serial number.
@@ -196,9 +172,7 @@ pub use server::ServerCredential;
 
 impl fmt::Debug for RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootCa")
-            .field("not_after", &self.not_after)
-            .finish_non_exhaustive()
+        f.debug_struct("RootCa").field("not_after", &self.not_after).finish_non_exhaustive()
     }
 }
 

@@ -85,10 +85,7 @@ impl JoinToken {
     /// Creates the token for a bundle and a secret.
     #[must_use]
     pub fn new(bundle: &RootBundle, secret: [u8; 16]) -> Self {
-        Self {
-            digest: bundle.digest(),
-            secret: Zeroizing::new(secret),
-        }
+        Self { digest: bundle.digest(), secret: Zeroizing::new(secret) }
     }
 
     /// Creates a token with a new secret.
@@ -131,10 +128,7 @@ impl FromStr for JoinToken {
         let (digest, secret) = split(text)?;
         let digest = base36::decode(digest).ok_or(TokenError::OutOfRange { part: "digest" })?;
         let secret = base36::decode(secret).ok_or(TokenError::OutOfRange { part: "secret" })?;
-        Ok(Self {
-            digest,
-            secret: Zeroizing::new(secret),
-        })
+        Ok(Self { digest, secret: Zeroizing::new(secret) })
     }
 }
 
@@ -159,11 +153,7 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     let version = parts.next().unwrap_or_default();
     let Some(body) = parts.next() else {
         let cut_off = VERSION.starts_with(version);
-        return Err(if cut_off {
-            TokenError::Truncated { found }
-        } else {
-            unsupported(version)
-        });
+        return Err(if cut_off { TokenError::Truncated { found } } else { unsupported(version) });
     };
     if version != VERSION {
         return Err(unsupported(version));
@@ -171,30 +161,19 @@ fn split(text: &str) -> Result<(&str, &str), TokenError> {
     let body_at = TOKEN_LEN - DIGEST_LEN - 1 - SECRET_LEN;
     let bad = |c: char| !base36::is_digit(c) && c != '-';
     if let Some((index, c)) = body.chars().enumerate().find(|(_, c)| bad(*c)) {
-        return Err(TokenError::BadCharacter {
-            at: body_at + index + 1,
-            found: c,
-        });
+        return Err(TokenError::BadCharacter { at: body_at + index + 1, found: c });
     }
     let Some((digest, secret)) = body.split_once('-') else {
         let cut_off = body.len() <= DIGEST_LEN;
         return Err(if cut_off {
             TokenError::Truncated { found }
         } else {
-            TokenError::PartLength {
-                part: "digest",
-                found: body.len(),
-                expected: DIGEST_LEN,
-            }
+            TokenError::PartLength { part: "digest", found: body.len(), expected: DIGEST_LEN }
         });
     };
     if digest.len() != DIGEST_LEN {
         let found = digest.len();
-        return Err(TokenError::PartLength {
-            part: "digest",
-            found,
-            expected: DIGEST_LEN,
-        });
+        return Err(TokenError::PartLength { part: "digest", found, expected: DIGEST_LEN });
     }
     if let Some(index) = secret.find('-') {
         let at = body_at + DIGEST_LEN + 1 + index + 1;

@@ -101,10 +101,7 @@ mod tests {
             &format!("{}=", *key),
         ] {
             let error = text.parse::<UnlockKey>().unwrap_err().to_string();
-            assert!(
-                text.is_empty() || !error.contains(text) || text.len() < 10,
-                "{error}"
-            );
+            assert!(text.is_empty() || !error.contains(text) || text.len() < 10, "{error}");
         }
     }
 }

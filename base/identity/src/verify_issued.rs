@@ -20,23 +20,17 @@ pub fn check_issued(
     let refuse = |why: String| Error::Certificate { what: NODE, why };
     let chain = certificates(NODE, chain_pem.as_bytes())?;
     if chain.len() > CHAIN_LEN_MAX {
-        return Err(refuse(format!(
-            "its chain has more than {CHAIN_LEN_MAX} certificates"
-        )));
+        return Err(refuse(format!("its chain has more than {CHAIN_LEN_MAX} certificates")));
     }
     let leaf = parse_leaf(&chain[0])?;
     if leaf.subject != *subject {
         return Err(refuse("certificate is for a different node".to_owned()));
     }
     if key_digest(&chain[0])? != csr_key_digest(csr_pem)? {
-        return Err(refuse(
-            "certificate is for a different public key".to_owned(),
-        ));
+        return Err(refuse("certificate is for a different public key".to_owned()));
     }
     let cert = parse(&chain[0]).map_err(refuse)?;
-    let names = cert
-        .subject_alternative_name()
-        .map_err(|error| refuse(error.to_string()))?;
+    let names = cert.subject_alternative_name().map_err(|error| refuse(error.to_string()))?;
     let has = |wanted: &str| {
         names.as_ref().is_some_and(|names| {
             let mut names = names.value.general_names.iter();

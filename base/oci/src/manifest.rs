@@ -84,11 +84,7 @@ pub struct PlatformFields {
 
 impl From<PlatformFields> for Platform {
     fn from(fields: PlatformFields) -> Self {
-        Self {
-            os: fields.os,
-            architecture: fields.architecture,
-            variant: fields.variant,
-        }
+        Self { os: fields.os, architecture: fields.architecture, variant: fields.variant }
     }
 }
 
@@ -166,19 +162,12 @@ impl Document {
         if Kind::of(media_type) == Kind::Other {
             return Err(unsupported(what, media_type));
         }
-        let invalid = |source| Error::Json {
-            what: what.to_owned(),
-            source,
-        };
+        let invalid = |source| Error::Json { what: what.to_owned(), source };
         let fields: Fields = serde_json::from_slice(bytes).map_err(invalid)?;
-        let (is_index, is_manifest) = (
-            fields.manifests.is_some(),
-            fields.config.is_some() || fields.layers.is_some(),
-        );
+        let (is_index, is_manifest) =
+            (fields.manifests.is_some(), fields.config.is_some() || fields.layers.is_some());
         if is_index && is_manifest {
-            return Err(Error::Ambiguous {
-                what: what.to_owned(),
-            });
+            return Err(Error::Ambiguous { what: what.to_owned() });
         }
         let expected = match Kind::of(media_type) {
             Kind::Index => is_index,
@@ -217,11 +206,10 @@ impl Index {
                 best = Some((fit, entry));
             }
         }
-        best.map(|(_, entry)| entry)
-            .ok_or_else(|| Error::NoMatchingPlatform {
-                wanted: platform.clone(),
-                found: listed(self.images().map(Descriptor::platform)),
-            })
+        best.map(|(_, entry)| entry).ok_or_else(|| Error::NoMatchingPlatform {
+            wanted: platform.clone(),
+            found: listed(self.images().map(Descriptor::platform)),
+        })
     }
 
     /// All entries that can be images: not build records or unknown objects.
@@ -235,11 +223,7 @@ impl Index {
 /// Platforms for messages.
 fn listed(platforms: impl Iterator<Item = Platform>) -> String {
     let names: Vec<String> = platforms.map(|platform| platform.to_string()).collect();
-    if names.is_empty() {
-        "no platform".to_owned()
-    } else {
-        printable(names.join(", ").as_bytes())
-    }
+    if names.is_empty() { "no platform".to_owned() } else { printable(names.join(", ").as_bytes()) }
 }
 
 impl Manifest {
@@ -288,10 +272,7 @@ impl Descriptor {
 
     /// Whether the media type means a tar archive. Its content decides how it is compressed.
     fn is_layer(&self) -> bool {
-        let (kind, compression) = self
-            .media_type
-            .split_once('+')
-            .unwrap_or((&self.media_type, ""));
+        let (kind, compression) = self.media_type.split_once('+').unwrap_or((&self.media_type, ""));
         match kind {
             "application/vnd.oci.image.layer.v1.tar"
             | "application/vnd.oci.image.layer.nondistributable.v1.tar"

@@ -137,23 +137,13 @@ impl Client {
             }
         }
         let system = Arc::new(tls_client::system_certificates());
-        let connector = Connector::new(
-            options.proxies.clone(),
-            Tls::system(&system),
-            options.insecure_advice,
-        );
+        let connector =
+            Connector::new(options.proxies.clone(), Tls::system(&system), options.insecure_advice);
         let transport = Transport::new(connector, &options.user_agent, options.timeouts);
-        let session = Session {
-            transport: Arc::new(transport),
-            tokens: Tokens::default(),
-        };
+        let session = Session { transport: Arc::new(transport), tokens: Tokens::default() };
         Self {
             connect_timeout: options.timeouts.connect,
-            inner: Arc::new(Inner {
-                options,
-                system,
-                session,
-            }),
+            inner: Arc::new(Inner { options, system, session }),
             attempts: ATTEMPTS_DEFAULT,
             pause_max: PAUSE_MAX,
         }
@@ -188,10 +178,7 @@ impl Client {
         credentials: Option<&Credentials>,
     ) -> Download {
         let access = Access::pull(image, credentials);
-        let client = Self {
-            pause_max: self.pause_max.max(DOWNLOAD_PAUSE_MAX),
-            ..self.clone()
-        };
+        let client = Self { pause_max: self.pause_max.max(DOWNLOAD_PAUSE_MAX), ..self.clone() };
         Download::new(client, access, descriptor)
     }
 
@@ -222,13 +209,7 @@ impl Client {
             },
         };
         let (first, registry) = hosts.load(&access.registry, purpose)?;
-        Ok(Sources::new(
-            transport.clone(),
-            first,
-            registry,
-            self.attempts,
-            options.retry_delay,
-        ))
+        Ok(Sources::new(transport.clone(), first, registry, self.attempts, options.retry_delay))
     }
 }
 

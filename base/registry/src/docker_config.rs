@@ -141,10 +141,7 @@ impl DockerConfig {
             was_present = helper.get(&key)?.is_some();
             helper.erase(&key)?;
         }
-        let auths = self
-            .settings
-            .get_mut("auths")
-            .and_then(Value::as_object_mut);
+        let auths = self.settings.get_mut("auths").and_then(Value::as_object_mut);
         if let Some(auths) = auths {
             let len = auths.len();
             auths.retain(|key, _| !is_same_registry(key, registry));
@@ -184,10 +181,7 @@ impl DockerConfig {
                 let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
                 let (username, password) =
                     pair.ok_or_else(|| self.invalid(&format!("invalid `auth` of {key}")))?;
-                (
-                    username.to_owned(),
-                    password.trim_end_matches('\0').to_owned(),
-                )
+                (username.to_owned(), password.trim_end_matches('\0').to_owned())
             }
             None => {
                 let field = |name| text(name).unwrap_or_default().to_owned();
@@ -209,33 +203,22 @@ impl DockerConfig {
         let path = std::fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let dir = path.parent().unwrap_or(Path::new("."));
         let write = || {
-            std::fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(dir)?;
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             let mut text = serde_json::to_vec_pretty(&self.settings)?;
             text.push(b'\n');
             files::replace(&path, &text)
         };
-        write().map_err(|source| ConfigError::File {
-            path: path.clone(),
-            source,
-        })
+        write().map_err(|source| ConfigError::File { path: path.clone(), source })
     }
 
     fn invalid(&self, reason: &str) -> ConfigError {
-        ConfigError::Invalid {
-            origin: self.path.display().to_string(),
-            reason: reason.to_owned(),
-        }
+        ConfigError::Invalid { origin: self.path.display().to_string(), reason: reason.to_owned() }
     }
 }
 
 impl std::fmt::Debug for DockerConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DockerConfig")
-            .field("path", &self.path)
-            .finish_non_exhaustive()
+        f.debug_struct("DockerConfig").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
@@ -265,11 +248,7 @@ fn key(registry: &str) -> String {
 fn entry<'a>(settings: &'a Map<String, Value>, registry: &str) -> Option<(&'a str, &'a Value)> {
     let auths = settings.get("auths")?.as_object()?;
     let exact = auths.get_key_value(&key(registry));
-    let found = exact.or_else(|| {
-        auths
-            .iter()
-            .find(|(key, _)| is_same_registry(key, registry))
-    });
+    let found = exact.or_else(|| auths.iter().find(|(key, _)| is_same_registry(key, registry)));
     found.map(|(key, value)| (key.as_str(), value))
 }
 
@@ -279,10 +258,7 @@ fn is_same_registry(key: &str, registry: &str) -> bool {
 
 /// The registry that a key means. Keys with a namespace, which Podman uses, mean none.
 fn host(key: &str) -> Option<&str> {
-    let rest = key
-        .strip_prefix("https://")
-        .or(key.strip_prefix("http://"))
-        .unwrap_or(key);
+    let rest = key.strip_prefix("https://").or(key.strip_prefix("http://")).unwrap_or(key);
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let is_whole_registry = matches!(path.trim_end_matches('/'), "" | "v1" | "v2");
     is_whole_registry.then_some(match host {

@@ -140,10 +140,7 @@ impl Error {
 
     /// Whether the registry refuses access or the credentials.
     pub fn is_denied(&self) -> bool {
-        matches!(
-            self.of_registry(),
-            Self::Denied { .. } | Self::InvalidCredentials { .. }
-        )
+        matches!(self.of_registry(), Self::Denied { .. } | Self::InvalidCredentials { .. })
     }
 
     /// Whether another source may have the content: the registry is unreachable, overloaded or
@@ -169,10 +166,7 @@ impl Error {
         if mirrors.is_empty() {
             return self;
         }
-        Self::WithMirrors {
-            registry: Box::new(self),
-            mirrors: mirrors.join("; "),
-        }
+        Self::WithMirrors { registry: Box::new(self), mirrors: mirrors.join("; ") }
     }
 
     /// The cause, without the image and the registry.

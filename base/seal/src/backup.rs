@@ -188,14 +188,8 @@ pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
     }
     let last = cipher.decrypt_last(payload(last)).map_err(damaged)?;
     content.extend_from_slice(&Zeroizing::new(last));
-    let images = header
-        .has_images
-        .then(|| ImageDecryptor::new(file, &header, &keys));
-    Ok(Opened {
-        header,
-        content,
-        images,
-    })
+    let images = header.has_images.then(|| ImageDecryptor::new(file, &header, &keys));
+    Ok(Opened { header, content, images })
 }
 
 #[cfg(test)]
@@ -203,10 +197,7 @@ mod tests {
     use super::header::Cost;
     use super::*;
 
-    const FAST: Cost = Cost {
-        memory_kib: 8,
-        passes: 1,
-    };
+    const FAST: Cost = Cost { memory_kib: 8, passes: 1 };
 
     fn encrypted(content: &[u8]) -> Vec<u8> {
         encrypt_with(FAST, content, "cluster", b"secret").unwrap()
@@ -214,14 +205,7 @@ mod tests {
 
     #[test]
     fn contents_of_all_sizes_roundtrip() {
-        for size in [
-            0,
-            1,
-            CHUNK_BYTES - 1,
-            CHUNK_BYTES,
-            CHUNK_BYTES + 1,
-            3 * CHUNK_BYTES,
-        ] {
+        for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
             let content: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
             let file = encrypted(&content);
             assert!(size < 20 || !file.windows(20).any(|it| it == &content[..20]));
@@ -276,10 +260,7 @@ mod tests {
         }
         for length in [8, 50, header_bytes, header_bytes + 5, chunk, file.len() - 1] {
             let error = decrypt(&file[..length], b"secret").unwrap_err();
-            assert!(
-                matches!(error, Error::Truncated { .. }),
-                "{length}: {error}"
-            );
+            assert!(matches!(error, Error::Truncated { .. }), "{length}: {error}");
         }
         let longer = [&*file, b"x"].concat();
         let error = decrypt(&*longer, b"secret").unwrap_err();

@@ -62,14 +62,9 @@ mod tests {
     fn envelope_opens_only_with_its_key_and_context() {
         let key = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
         let other = StoreKey::try_from(&StoreKey::generate().unwrap()[..]).unwrap();
-        let sealed = key
-            .seal(b"secret x 1", Zeroizing::new(b"hunter2".to_vec()))
-            .unwrap();
+        let sealed = key.seal(b"secret x 1", Zeroizing::new(b"hunter2".to_vec())).unwrap();
         assert_eq!(sealed.len(), 7 + StoreKey::OVERHEAD_BYTES);
-        assert_eq!(
-            key.open(b"secret x 1", &sealed).unwrap().as_slice(),
-            b"hunter2"
-        );
+        assert_eq!(key.open(b"secret x 1", &sealed).unwrap().as_slice(), b"hunter2");
         assert_eq!(key.open(b"secret x 2", &sealed), Err(Error::Unopened));
         assert_eq!(other.open(b"secret x 1", &sealed), Err(Error::Unopened));
         assert_eq!(key.open(b"", &sealed[..5]), Err(Error::Unopened));

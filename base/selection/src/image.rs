@@ -8,15 +8,7 @@ use types::{Labels, Timestamp};
 use crate::{Error, invalid, prune};
 
 /// Keys of the filters of a list. The values of `reference` are [`Patterns`].
-pub const KEYS: &[&str] = &[
-    "before",
-    "dangling",
-    "label",
-    "label!",
-    "reference",
-    "since",
-    "until",
-];
+pub const KEYS: &[&str] = &["before", "dangling", "label", "label!", "reference", "since", "until"];
 
 /// The properties of an image that filters compare.
 #[derive(Clone, Debug, Default)]
@@ -52,10 +44,7 @@ pub fn retain<T>(
 
 /// Creation times of the images that the filters with this key name.
 fn times(images: &[Candidate], filters: &Filters<'_>, key: &str) -> Result<Vec<Timestamp>, Error> {
-    filters
-        .values(key)
-        .map(|value| find(images, value).map(|image| image.created))
-        .collect()
+    filters.values(key).map(|value| find(images, value).map(|image| image.created)).collect()
 }
 
 /// Finds an image by a name, a digest, or the start of its ID.
@@ -70,10 +59,7 @@ fn find<'a>(images: &'a [Candidate], key: &str) -> Result<&'a Candidate, Error> 
     let has_id = |image: &&Candidate| {
         !digits.is_empty() && image.id.trim_start_matches("sha256:").starts_with(digits)
     };
-    let shown = || {
-        name.as_ref()
-            .map_or_else(|| key.to_owned(), Reference::to_string)
-    };
+    let shown = || name.as_ref().map_or_else(|| key.to_owned(), Reference::to_string);
     images
         .iter()
         .find(has_name)
@@ -111,9 +97,7 @@ impl Patterns {
         self.is_empty()
             || matches(&repository)
             || matches(&name.to_string())
-            || digests
-                .iter()
-                .any(|digest| matches(&format!("{repository}@{digest}")))
+            || digests.iter().any(|digest| matches(&format!("{repository}@{digest}")))
     }
 }
 

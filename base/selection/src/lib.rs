@@ -20,11 +20,7 @@ pub enum Error {
     #[error(transparent)]
     Unknown(#[from] InvalidFilter),
     #[error("invalid filter {key}={value}: {problem}")]
-    Value {
-        key: String,
-        value: String,
-        problem: String,
-    },
+    Value { key: String, value: String, problem: String },
     /// `before` or `since` names a container that does not exist.
     #[error("No such container: {0}")]
     NoContainer(String),
@@ -34,25 +30,15 @@ pub enum Error {
 }
 
 fn invalid(key: &str, value: &str, problem: &str) -> Error {
-    Error::Value {
-        key: key.to_owned(),
-        value: value.to_owned(),
-        problem: problem.to_owned(),
-    }
+    Error::Value { key: key.to_owned(), value: value.to_owned(), problem: problem.to_owned() }
 }
 
 /// Whether the value of a filter is a regular expression that matches a part of the text. As in Docker, an
 /// invalid one matches nothing.
 fn is_match(value: &str, text: &str) -> bool {
     // Most values are parts of names, and need no compilation.
-    let is_plain = value
-        .chars()
-        .all(|char| char.is_alphanumeric() || "-_".contains(char));
-    let compiled = || {
-        RegexBuilder::new(value)
-            .size_limit(PATTERN_BYTES_MAX)
-            .build()
-    };
+    let is_plain = value.chars().all(|char| char.is_alphanumeric() || "-_".contains(char));
+    let compiled = || RegexBuilder::new(value).size_limit(PATTERN_BYTES_MAX).build();
     text.contains(value) || !is_plain && compiled().is_ok_and(|pattern| pattern.is_match(text))
 }
 

@@ -28,9 +28,7 @@ impl Candidate<'_> {
         let is_null = |value: &str| spec.driver == NetworkDriver::None && value == "null";
         filters.any("id", |value| is_match(value, id.as_str()))
             && filters.any("name", |value| is_match(value, &spec.name))
-            && filters.any("driver", |value| {
-                spec.driver.to_string() == value || is_null(value)
-            })
+            && filters.any("driver", |value| spec.driver.to_string() == value || is_null(value))
             && filters.any("scope", |value| value.eq_ignore_ascii_case(scope))
             && filters.any("type", |value| value.eq_ignore_ascii_case(kind))
             && filters.flag("dangling", !self.is_used && !is_builtin)
@@ -84,11 +82,7 @@ mod tests {
         Network {
             id: NetworkId::from_number(10),
             meta: Meta::default(),
-            spec: NetworkSpec {
-                name: name.into(),
-                driver,
-                ..NetworkSpec::default()
-            },
+            spec: NetworkSpec { name: name.into(), driver, ..NetworkSpec::default() },
             subnets: vec![],
         }
     }
@@ -118,12 +112,8 @@ mod tests {
             let given = crate::parsed(text);
             let filters = Filters::new(&given, types::filter::NETWORK).unwrap();
             let found = [(&tools, false), (&none, true)].map(|(network, is_predefined)| {
-                let candidate = Candidate {
-                    network,
-                    is_predefined,
-                    is_local: true,
-                    is_used: false,
-                };
+                let candidate =
+                    Candidate { network, is_predefined, is_local: true, is_used: false };
                 candidate.matches(&filters)
             });
             assert_eq!(found, expected, "{text}");

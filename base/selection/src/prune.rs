@@ -18,10 +18,7 @@ pub struct Selection<'a> {
 impl<'a> Selection<'a> {
     /// Ignores filters with other keys. Relative times end at `now`.
     pub fn new(filters: Filters<'a>, now: Timestamp) -> Result<Self, Error> {
-        Ok(Self {
-            until: until(filters.values("until"), now)?,
-            filters,
-        })
+        Ok(Self { until: until(filters.values("until"), now)?, filters })
     }
 
     pub fn filters(&self) -> &Filters<'a> {

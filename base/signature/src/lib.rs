@@ -22,10 +22,7 @@ pub enum KeyError {
     #[error("expected one key in PEM format, which starts with `-----BEGIN {0}-----`")]
     NotPem(&'static str),
     #[error("expected a {expected}, but found {found:?}")]
-    WrongKind {
-        expected: &'static str,
-        found: String,
-    },
+    WrongKind { expected: &'static str, found: String },
     #[error("the key is damaged, or is not an ECDSA key for the curve P-256")]
     Unsupported,
     #[error("the password is wrong, or the key is damaged")]

@@ -68,9 +68,7 @@ impl FromStr for PublicKey {
             });
         }
         match block.contents().strip_prefix(DER_PREFIX) {
-            Some(point) if point.len() == POINT_BYTES => Ok(Self {
-                point: point.to_vec(),
-            }),
+            Some(point) if point.len() == POINT_BYTES => Ok(Self { point: point.to_vec() }),
             Some(_) | None => Err(KeyError::Unsupported),
         }
     }

@@ -58,10 +58,7 @@ fn bundles_are_written_as_by_cosign() {
 
 #[test]
 fn other_statements_of_a_trusted_key_approve_nothing() {
-    let (key, digest) = (
-        open(OPENSSL_PRIVATE, "secret").unwrap(),
-        Digest::of(b"image"),
-    );
+    let (key, digest) = (open(OPENSSL_PRIVATE, "secret").unwrap(), Digest::of(b"image"));
     let statement = |predicate: &str| {
         let subject = serde_json::json!([{"digest": {"sha256": digest.hex()}}]);
         let statement = serde_json::json!({"subject": subject, "predicateType": predicate});

@@ -38,11 +38,7 @@ pub fn verify(
             continue;
         };
         if let Some(key) = keys.iter().find(|key| key.has_made(signature)) {
-            return Ok(Verified {
-                signature: signature.clone(),
-                key: key.clone(),
-                digest,
-            });
+            return Ok(Verified { signature: signature.clone(), key: key.clone(), digest });
         }
         reason = Unverified::OtherKeys;
     }

@@ -26,39 +26,18 @@ const OPTIONS: [(&str, &str); 13] = [
 
 /// Settings whose options of `swarmd` take other values, with the difference.
 const ADAPTED: [(&str, (&str, &str)); 5] = [
-    (
-        "data-root",
-        (
-            "--state-dir",
-            "needs its own directory: images and volumes are not shared",
-        ),
-    ),
+    ("data-root", ("--state-dir", "needs its own directory: images and volumes are not shared")),
     ("debug", ("--log", "debug")),
-    (
-        "default-network-opts",
-        ("--default-network-opt", "bridge=KEY=VALUE"),
-    ),
-    (
-        "hosts",
-        (
-            "--docker-socket",
-            "PATH, and --docker-listen IP:PORT with TLS only",
-        ),
-    ),
-    (
-        "userns-remap",
-        ("--userns-remap", "takes `default` or START:COUNT"),
-    ),
+    ("default-network-opts", ("--default-network-opt", "bridge=KEY=VALUE")),
+    ("hosts", ("--docker-socket", "PATH, and --docker-listen IP:PORT with TLS only")),
+    ("userns-remap", ("--userns-remap", "takes `default` or START:COUNT")),
 ];
 
 /// Settings that need nothing here, with the reason.
 const UNNECESSARY: [(&str, &str); 5] = [
     ("experimental", "no feature depends on it"),
     ("features", "no feature depends on it"),
-    (
-        "live-restore",
-        "containers always keep running without the daemon",
-    ),
+    ("live-restore", "containers always keep running without the daemon"),
     ("min-api-version", "all versions from 1.24 on work"),
     ("pidfile", "the service manager tracks the daemon"),
 ];
@@ -75,30 +54,15 @@ const DIFFERENT: [(&str, &str); 14] = [
     ("default-address-pools", POOLS),
     ("default-shm-size", PER_SERVICE),
     ("default-ulimits", PER_SERVICE),
-    (
-        "dns*",
-        "containers use /etc/resolv.conf of the machine, or --dns of their service",
-    ),
-    (
-        "exec-opts",
-        "the daemon manages the cgroups of containers itself",
-    ),
-    (
-        "icc",
-        "set com.docker.network.bridge.enable_icc for each network",
-    ),
+    ("dns*", "containers use /etc/resolv.conf of the machine, or --dns of their service"),
+    ("exec-opts", "the daemon manages the cgroups of containers itself"),
+    ("icc", "set com.docker.network.bridge.enable_icc for each network"),
     ("init", PER_SERVICE),
     ("no-new-privileges", PER_SERVICE),
-    (
-        "proxies",
-        "set HTTP_PROXY, HTTPS_PROXY and NO_PROXY for swarmd",
-    ),
+    ("proxies", "set HTTP_PROXY, HTTPS_PROXY and NO_PROXY for swarmd"),
     ("seccomp-profile", PER_SERVICE),
     ("storage-driver", "layers always use overlayfs"),
-    (
-        "swarm-default-advertise-addr",
-        "swarmctl init or join --advertise-addr",
-    ),
+    ("swarm-default-advertise-addr", "swarmctl init or join --advertise-addr"),
     ("tls*", TLS),
 ];
 
@@ -106,10 +70,7 @@ const RUNTIMES: &str = "there is one runtime; GPUs are devices of the Container 
 
 /// Settings without an equivalent, for which there is advice.
 const REFUSED: [(&str, &str); 4] = [
-    (
-        "authorization-plugins",
-        "clients have the roles reader and operator",
-    ),
+    ("authorization-plugins", "clients have the roles reader and operator"),
     ("default-runtime", RUNTIMES),
     (
         "iptables",
@@ -155,10 +116,7 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
     {
         return Meaning::Unnecessary("");
     }
-    let is_named = |key: &str| {
-        key.strip_suffix('*')
-            .map_or(key == name, |it| name.starts_with(it))
-    };
+    let is_named = |key: &str| key.strip_suffix('*').map_or(key == name, |it| name.starts_with(it));
     let found = known().find(|(key, _)| is_named(key));
     found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
 }
@@ -200,9 +158,7 @@ pub fn values(value: &Value) -> Vec<Option<String>> {
 /// A value without the quotes of JSON.
 #[must_use]
 pub fn plain(value: &Value) -> String {
-    value
-        .as_str()
-        .map_or_else(|| value.to_string(), str::to_owned)
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 #[cfg(test)]

@@ -26,10 +26,7 @@ impl FromStr for DetachKeys {
                 )
             })
         });
-        Ok(Self {
-            keys: keys.collect::<Result<_, _>>()?,
-            matched: 0,
-        })
+        Ok(Self { keys: keys.collect::<Result<_, _>>()?, matched: 0 })
     }
 }
 

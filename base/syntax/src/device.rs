@@ -12,13 +12,10 @@ pub fn device(text: &str) -> Result<Device, String> {
     if !text.starts_with('/') {
         if !text.contains('=') {
             return Err(
-                "it must be an absolute path or a CDI device like nvidia.com/gpu=0".to_owned(),
+                "it must be an absolute path or a CDI device like nvidia.com/gpu=0".to_owned()
             );
         }
-        return Ok(Device {
-            path_on_host: text.to_owned(),
-            ..Device::default()
-        });
+        return Ok(Device { path_on_host: text.to_owned(), ..Device::default() });
     }
     let parts: Vec<&str> = text.split(':').collect();
     let (path, inside, access) = match parts[..] {
@@ -37,10 +34,7 @@ pub fn device(text: &str) -> Result<Device, String> {
 
 /// Parses `all`, a number of GPUs, or `device=ID,...`.
 pub fn gpus(text: &str) -> Result<Vec<Device>, String> {
-    let gpu = |id: &str| Device {
-        path_on_host: format!("{GPU}={id}"),
-        ..Device::default()
-    };
+    let gpu = |id: &str| Device { path_on_host: format!("{GPU}={id}"), ..Device::default() };
     let text = text.trim_matches('"');
     if text == "all" {
         return Ok(vec![gpu("all")]);
@@ -85,9 +79,7 @@ pub fn device_weight(text: &str) -> Result<(String, u64), String> {
 }
 
 fn rate(text: &str, parse: impl Fn(&str) -> Result<u64, String>) -> Result<(String, u64), String> {
-    let parts = text
-        .rsplit_once(':')
-        .filter(|(path, _)| path.starts_with('/'));
+    let parts = text.rsplit_once(':').filter(|(path, _)| path.starts_with('/'));
     let (path, rate) = parts.ok_or("it must be PATH:RATE, such as /dev/sda:10m")?;
     Ok((path.to_owned(), parse(rate)?))
 }

@@ -81,12 +81,9 @@ mod tests {
 
     #[test]
     fn variables() {
-        for (text, expected) in [
-            ("A=b=c", "A=b=c"),
-            ("A=", "A="),
-            ("HOME", "HOME=/root"),
-            ("NOPE", "NOPE"),
-        ] {
+        for (text, expected) in
+            [("A=b=c", "A=b=c"), ("A=", "A="), ("HOME", "HOME=/root"), ("NOPE", "NOPE")]
+        {
             assert_eq!(variable(text, local).as_deref(), Ok(expected));
         }
         assert!(variable("=x", local).is_err());
@@ -98,10 +95,7 @@ mod tests {
         let text = "\u{feff}# comment\n\n  A=1 2\nHOME\nNOPE\n  # more\nB=\n";
         assert_eq!(lines(text, local).unwrap(), ["A=1 2", "HOME=/root", "B="]);
         let (line, problem) = lines("A=1\nB C=1\n", local).unwrap_err();
-        assert_eq!(
-            (line, problem.as_str()),
-            (2, "variable \"B C\" contains spaces")
-        );
+        assert_eq!((line, problem.as_str()), (2, "variable \"B C\" contains spaces"));
     }
 
     #[test]

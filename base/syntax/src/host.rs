@@ -11,10 +11,7 @@ pub fn host(text: &str) -> Result<HostAlias, String> {
     let address = address.ok_or_else(malformed)?;
     match (name, address.parse()) {
         ("", _) | (_, Err(_)) => Err(malformed()),
-        (name, Ok(address)) => Ok(HostAlias {
-            address,
-            name: name.to_owned(),
-        }),
+        (name, Ok(address)) => Ok(HostAlias { address, name: name.to_owned() }),
     }
 }
 
@@ -34,9 +31,7 @@ pub fn host_match(text: &str) -> Result<HostMatch, String> {
 impl HostMatch {
     pub fn matches(&self, alias: &HostAlias) -> bool {
         let Self(name, exact) = self;
-        exact
-            .as_ref()
-            .map_or(alias.name == *name, |exact| exact == alias)
+        exact.as_ref().map_or(alias.name == *name, |exact| exact == alias)
     }
 }
 
@@ -45,9 +40,7 @@ fn parts(text: &str) -> (&str, Option<&str>) {
     let Some((name, address)) = text.split_once('=').or_else(|| text.split_once(':')) else {
         return (text.trim(), None);
     };
-    let bare = address
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
+    let bare = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     (name.trim(), Some(bare.unwrap_or(address)))
 }
 
@@ -64,14 +57,8 @@ mod tests {
             ("db=fd00::5", "fd00::5 db"),
             ("db:[fd00::5]", "fd00::5 db"),
             ("db=[fd00::5]", "fd00::5 db"),
-            (
-                "host.docker.internal:host-gateway",
-                "host-gateway host.docker.internal",
-            ),
-            (
-                "host.docker.internal=host-gateway",
-                "host-gateway host.docker.internal",
-            ),
+            ("host.docker.internal:host-gateway", "host-gateway host.docker.internal"),
+            ("host.docker.internal=host-gateway", "host-gateway host.docker.internal"),
         ] {
             assert_eq!(host(text).map(|it| it.to_string()), Ok(expected.to_owned()));
         }
@@ -99,11 +86,7 @@ mod tests {
             ("db:10.0.0.6", false),
             ("web", false),
         ] {
-            assert_eq!(
-                host_match(text).unwrap().matches(&alias),
-                expected,
-                "{text}"
-            );
+            assert_eq!(host_match(text).unwrap().matches(&alias), expected, "{text}");
         }
         assert!(host_match("").is_err() && host_match("db:x").is_err());
     }

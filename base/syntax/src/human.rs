@@ -5,11 +5,7 @@ use types::Timestamp;
 
 /// Time since `then`. Empty if `then` is not set.
 pub fn ago(now: Timestamp, then: Timestamp) -> String {
-    if then.is_set() {
-        format!("{} ago", duration(now.since(then)))
-    } else {
-        String::new()
-    }
+    if then.is_set() { format!("{} ago", duration(now.since(then))) } else { String::new() }
 }
 
 /// A number with its noun: `1 node`, `2 nodes`.
@@ -46,11 +42,8 @@ fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
     };
     let digits = digits.saturating_sub(before_point);
     let text = format!("{value:.digits$}");
-    let text = if text.contains('.') {
-        text.trim_end_matches('0').trim_end_matches('.')
-    } else {
-        &text
-    };
+    let text =
+        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
     format!("{text}{}", units[unit])
 }
 
@@ -81,10 +74,7 @@ mod tests {
         ] {
             assert_eq!(duration(Duration::from_secs(secs)), expected);
         }
-        assert_eq!(
-            ago(Timestamp::from_secs(100), Timestamp::from_secs(95)),
-            "5 seconds ago"
-        );
+        assert_eq!(ago(Timestamp::from_secs(100), Timestamp::from_secs(95)), "5 seconds ago");
         assert_eq!(ago(Timestamp::from_secs(100), Timestamp::default()), "");
     }
 

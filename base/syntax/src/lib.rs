@@ -47,10 +47,7 @@ pub fn boolean(text: &str) -> Result<bool, String> {
 /// Parses an unsigned number. Negative numbers have their own error.
 pub fn count(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| {
-        if text
-            .strip_prefix('-')
-            .is_some_and(|rest| rest.parse::<u64>().is_ok())
-        {
+        if text.strip_prefix('-').is_some_and(|rest| rest.parse::<u64>().is_ok()) {
             "it cannot be negative".to_owned()
         } else {
             "it must be a whole number".to_owned()

@@ -43,9 +43,7 @@ pub fn mount(text: &str) -> Result<Mount, String> {
             }
             ("consistency", Some(_)) => {}
             (_, None) => {
-                return Err(format!(
-                    "invalid field {field:?}: it must be a key=value pair"
-                ));
+                return Err(format!("invalid field {field:?}: it must be a key=value pair"));
             }
             (_, Some(_)) => {
                 return Err(format!(
@@ -65,10 +63,9 @@ pub fn mount(text: &str) -> Result<Mount, String> {
     let tmpfs_key = tmpfs_key.map(|key| (MountKind::Tmpfs, key));
     let mut keys = bind_key.into_iter().chain(tmpfs_key).chain(volume_keys);
     match keys.find(|(kind, _)| *kind != mount.kind) {
-        Some((_, key)) => Err(format!(
-            "cannot mix option {key} with mount type \"{}\"",
-            mount.kind
-        )),
+        Some((_, key)) => {
+            Err(format!("cannot mix option {key} with mount type \"{}\"", mount.kind))
+        }
         None => Ok(mount),
     }
 }
@@ -101,9 +98,7 @@ fn mount_kind(value: &str) -> Result<MountKind, String> {
         "volume" => Ok(MountKind::Volume),
         "image" => Ok(MountKind::Image),
         "cluster" | "npipe" => Err(format!("mount type {value:?} is not supported")),
-        _ => Err(format!(
-            "unknown mount type {value:?}: use volume, bind, tmpfs or image"
-        )),
+        _ => Err(format!("unknown mount type {value:?}: use volume, bind, tmpfs or image")),
     }
 }
 

@@ -24,19 +24,14 @@ pub fn order(mut a: &str, mut b: &str) -> Ordering {
 }
 
 fn leading_digits(text: &str) -> (&str, &str) {
-    let end = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
+    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     text.split_at(end)
 }
 
 /// Numbers with fewer leading zeros come first if the values are equal.
 fn number_order(a: &str, b: &str) -> Ordering {
     let (short_a, short_b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
-    let by_value = short_a
-        .len()
-        .cmp(&short_b.len())
-        .then_with(|| short_a.cmp(short_b));
+    let by_value = short_a.len().cmp(&short_b.len()).then_with(|| short_a.cmp(short_b));
     by_value.then(a.len().cmp(&b.len()))
 }
 
@@ -46,15 +41,12 @@ mod tests {
 
     #[test]
     fn numbers_sort_by_value() {
-        let mut names = [
-            "web.10", "web.2", "api", "web.1", "web", "web2x", "web10x", "web.02", "10", "9",
-        ];
+        let mut names =
+            ["web.10", "web.2", "api", "web.1", "web", "web2x", "web10x", "web.02", "10", "9"];
         names.sort_by(|a, b| order(a, b));
         assert_eq!(
             names,
-            [
-                "9", "10", "api", "web", "web.1", "web.2", "web.02", "web.10", "web2x", "web10x"
-            ]
+            ["9", "10", "api", "web", "web.1", "web.2", "web.02", "web.10", "web2x", "web10x"]
         );
     }
 }

@@ -10,11 +10,7 @@ use super::csv;
 
 /// Parses the ports of one flag.
 pub fn ports(text: &str) -> Result<Vec<PublishedPort>, String> {
-    if text.contains('=') {
-        long(text)
-    } else {
-        short(text)
-    }
+    if text.contains('=') { long(text) } else { short(text) }
 }
 
 fn short(text: &str) -> Result<Vec<PublishedPort>, String> {
@@ -24,11 +20,8 @@ fn short(text: &str) -> Result<Vec<PublishedPort>, String> {
     };
     let (published, target) = numbers.rsplit_once(':').unwrap_or(("", numbers));
     let (address, published) = published.rsplit_once(':').unwrap_or(("", published));
-    let template = PublishedPort {
-        protocol,
-        host_ip: self::address(address)?,
-        ..PublishedPort::default()
-    };
+    let template =
+        PublishedPort { protocol, host_ip: self::address(address)?, ..PublishedPort::default() };
     expand(published, target, &template)
 }
 
@@ -39,23 +32,16 @@ pub fn exposed(text: &str) -> Result<Vec<String>, String> {
         return Err("it must be PORT[-PORT][/PROTOCOL]".to_owned());
     }
     let ports = short(text)?.into_iter();
-    Ok(ports
-        .map(|port| format!("{}/{}", port.target_port, port.protocol))
-        .collect())
+    Ok(ports.map(|port| format!("{}/{}", port.target_port, port.protocol)).collect())
 }
 
 /// Parses the address of a node. `None` stands for all addresses, `0.0.0.0` and `::` for those of one
 /// family.
 fn address(text: &str) -> Result<Option<IpAddr>, String> {
-    let bare = text
-        .strip_prefix('[')
-        .and_then(|text| text.strip_suffix(']'));
+    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
     match bare.unwrap_or(text) {
         "" => Ok(None),
-        bare => bare
-            .parse()
-            .map(Some)
-            .map_err(|_| format!("{text:?} is not a valid IP address")),
+        bare => bare.parse().map(Some).map_err(|_| format!("{text:?} is not a valid IP address")),
     }
 }
 
@@ -105,9 +91,7 @@ fn expand(
         "" | "0" => None,
         text => Some(range("published", text)?),
     };
-    let count = published
-        .as_ref()
-        .map_or(targets.len(), ExactSizeIterator::len);
+    let count = published.as_ref().map_or(targets.len(), ExactSizeIterator::len);
     if targets.len() != 1 && targets.len() != count {
         return Err(format!(
             "{} published ports for {} container ports: the ranges must have the same length",
@@ -135,9 +119,7 @@ fn range(what: &str, text: &str) -> Result<RangeInclusive<u16>, String> {
         None => (number(text)?, number(text)?),
     };
     if first > last {
-        return Err(format!(
-            "{what} {text:?} is not a valid range: the lower port must be first"
-        ));
+        return Err(format!("{what} {text:?} is not a valid range: the lower port must be first"));
     }
     Ok(first..=last)
 }
@@ -161,13 +143,8 @@ fn mode(text: &str) -> Result<PublishMode, String> {
 
 /// The port in the format of lists: `*:8080->80/tcp`.
 pub fn shown(port: &PublishedPort) -> String {
-    let address = port
-        .host_ip
-        .map_or_else(|| "*".to_owned(), |ip| ip.to_string());
-    format!(
-        "{address}:{}->{}/{}",
-        port.published_port, port.target_port, port.protocol
-    )
+    let address = port.host_ip.map_or_else(|| "*".to_owned(), |ip| ip.to_string());
+    format!("{address}:{}->{}/{}", port.published_port, port.target_port, port.protocol)
 }
 
 #[cfg(test)]
@@ -200,10 +177,7 @@ mod tests {
             (":80/sctp", "*:0->80/sctp"),
             ("8000-8001:80-81", "*:8000->80/tcp *:8001->81/tcp"),
             ("80-81", "*:0->80/tcp *:0->81/tcp"),
-            (
-                "9100-9102:80",
-                "*:9100->80/tcp *:9101->80/tcp *:9102->80/tcp",
-            ),
+            ("9100-9102:80", "*:9100->80/tcp *:9101->80/tcp *:9102->80/tcp"),
             ("127.0.0.1:8080:80", "127.0.0.1:8080->80/tcp"),
             ("127.0.0.1::53/udp", "127.0.0.1:0->53/udp"),
             ("[::1]:8080:80", "::1:8080->80/tcp"),
@@ -216,10 +190,7 @@ mod tests {
                 "published=1-2,target=3-4,protocol=udp,prefer-local",
                 "*:1->3/udp local *:2->4/udp local",
             ),
-            (
-                "published=1,target=3,host-ip=2001:db8::1,interface=eth0",
-                "2001:db8::1:1->3/tcpeth0",
-            ),
+            ("published=1,target=3,host-ip=2001:db8::1,interface=eth0", "2001:db8::1:1->3/tcpeth0"),
         ] {
             assert_eq!(outcome(text), expected, "{text}");
         }
@@ -230,14 +201,8 @@ mod tests {
         for (text, expected) in [
             ("", "target \"\" is not a valid port: use 1 to 65535"),
             ("0", "target \"0\" is not a valid port: use 1 to 65535"),
-            (
-                "x:80",
-                "published \"x\" is not a valid port: use 1 to 65535",
-            ),
-            (
-                "80:70000",
-                "target \"70000\" is not a valid port: use 1 to 65535",
-            ),
+            ("x:80", "published \"x\" is not a valid port: use 1 to 65535"),
+            ("80:70000", "target \"70000\" is not a valid port: use 1 to 65535"),
             ("80/icmp", "unknown protocol \"icmp\": use tcp, udp or sctp"),
             (
                 "1-3:1-2",
@@ -245,26 +210,11 @@ mod tests {
             ),
             ("1.2.3:80:80", "\"1.2.3\" is not a valid IP address"),
             ("localhost:80:80", "\"localhost\" is not a valid IP address"),
-            (
-                "3-1",
-                "target \"3-1\" is not a valid range: the lower port must be first",
-            ),
-            (
-                "published=80",
-                "target is required: use the container port, such as target=80",
-            ),
-            (
-                "target=80,mode=mesh",
-                "unknown mode \"mesh\": use ingress or host",
-            ),
-            (
-                "target=80,host-ip=x",
-                "host-ip \"x\" is not a valid IP address",
-            ),
-            (
-                "target=80,prefer-local=x",
-                "prefer-local \"x\" must be true or false",
-            ),
+            ("3-1", "target \"3-1\" is not a valid range: the lower port must be first"),
+            ("published=80", "target is required: use the container port, such as target=80"),
+            ("target=80,mode=mesh", "unknown mode \"mesh\": use ingress or host"),
+            ("target=80,host-ip=x", "host-ip \"x\" is not a valid IP address"),
+            ("target=80,prefer-local=x", "prefer-local \"x\" must be true or false"),
         ] {
             assert_eq!(outcome(text), expected, "{text}");
         }

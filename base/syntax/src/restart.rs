@@ -23,10 +23,7 @@ pub fn restart_policy(text: &str) -> Result<RestartPolicy, String> {
         }
         Some(_) => return Err("only on-failure can have a maximum number of restarts".to_owned()),
     };
-    Ok(RestartPolicy {
-        condition,
-        max_retries,
-    })
+    Ok(RestartPolicy { condition, max_retries })
 }
 
 #[cfg(test)]

@@ -73,9 +73,7 @@ pub fn security_option(
         ("seccomp", Some(value)) => seccomp(value, read).map(SecurityOption::Seccomp),
         ("apparmor", value) => apparmor(value.unwrap_or_default()).map(SecurityOption::AppArmor),
         ("label", value) => label(value.unwrap_or_default()),
-        ("systempaths", _) => Err(format!(
-            "only `run` and `compose` accept {UNCONFINED_PATHS}"
-        )),
+        ("systempaths", _) => Err(format!("only `run` and `compose` accept {UNCONFINED_PATHS}")),
         _ => Err(
             "it must be no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=PROFILE, \
              label=disable, label=type:TYPE or writable-cgroups=true"
@@ -125,10 +123,7 @@ fn seccomp(
     value: &str,
     read: impl Fn(&str) -> Result<String, String>,
 ) -> Result<SeccompOptions, String> {
-    let without_profile = |mode| SeccompOptions {
-        mode,
-        profile: String::new(),
-    };
+    let without_profile = |mode| SeccompOptions { mode, profile: String::new() };
     match value {
         "unconfined" => return Ok(without_profile(SeccompMode::Unconfined)),
         "builtin" | "default" => return Ok(without_profile(SeccompMode::Default)),

@@ -28,16 +28,7 @@ fn sizes() {
     ] {
         assert_eq!(bytes(text), Ok(expected), "{text}");
     }
-    for text in [
-        "",
-        "m",
-        "-1",
-        "1x",
-        "1..5g",
-        "1gg",
-        "99999999999999t",
-        "99999999.5p",
-    ] {
+    for text in ["", "m", "-1", "1x", "1..5g", "1gg", "99999999999999t", "99999999.5p"] {
         assert!(bytes(text).is_err(), "{text}");
     }
 }
@@ -54,15 +45,7 @@ fn cpus() {
     ] {
         assert_eq!(nano_cpus(text), Ok(expected), "{text}");
     }
-    for text in [
-        "",
-        ".",
-        "-1",
-        "a",
-        "1e3",
-        "0.0000000001",
-        "99999999999999999999",
-    ] {
+    for text in ["", ".", "-1", "a", "1e3", "0.0000000001", "99999999999999999999"] {
         assert!(nano_cpus(text).is_err(), "{text}");
     }
 }
@@ -71,14 +54,8 @@ fn cpus() {
 fn commands() {
     for (text, expected) in [
         ("", vec![]),
-        (
-            "  nginx  -g 'daemon off;' ",
-            vec!["nginx", "-g", "daemon off;"],
-        ),
-        (
-            r#"sh -c "echo \"a b\" \n""#,
-            vec!["sh", "-c", r#"echo "a b" \n"#],
-        ),
+        ("  nginx  -g 'daemon off;' ", vec!["nginx", "-g", "daemon off;"]),
+        (r#"sh -c "echo \"a b\" \n""#, vec!["sh", "-c", r#"echo "a b" \n"#]),
         (r"a\ b ''", vec!["a b", ""]),
     ] {
         assert_eq!(words(text).unwrap(), expected, "{text}");
@@ -96,11 +73,7 @@ fn key_values_counts_and_ulimits() {
     assert_eq!(count("5"), Ok(5));
     assert_eq!(count("-5").unwrap_err(), "it cannot be negative");
     assert_eq!(count("5.5").unwrap_err(), "it must be a whole number");
-    let limit = |soft, hard| Ulimit {
-        name: "nofile".into(),
-        soft,
-        hard,
-    };
+    let limit = |soft, hard| Ulimit { name: "nofile".into(), soft, hard };
     assert_eq!(ulimit("nofile=5"), Ok(limit(5, 5)));
     assert_eq!(ulimit("nofile=5:-1"), Ok(limit(5, -1)));
     for text in ["nofile", "=5", "nofile=", "nofile=a", "nofile=1:2:3"] {
@@ -119,30 +92,13 @@ fn comma_separated_values() {
 
 #[test]
 fn mounts() {
-    let bind = Mount {
-        source: "/a".into(),
-        target: "/b".into(),
-        ..Mount::default()
-    };
-    let tmpfs = Mount {
-        kind: MountKind::Tmpfs,
-        target: "/t".into(),
-        ..Mount::default()
-    };
+    let bind = Mount { source: "/a".into(), target: "/b".into(), ..Mount::default() };
+    let tmpfs = Mount { kind: MountKind::Tmpfs, target: "/t".into(), ..Mount::default() };
     for (text, expected) in [
         ("type=bind,source=/a,target=/b", bind.clone()),
         ("TYPE=Bind,src=/a,dst=/b", bind.clone()),
-        (
-            "type=bind,source=/a,destination=/b,ro",
-            Mount {
-                read_only: true,
-                ..bind.clone()
-            },
-        ),
-        (
-            "type=bind,src=/a,dst=/b,readonly=false,bind-propagation=rprivate",
-            bind.clone(),
-        ),
+        ("type=bind,source=/a,destination=/b,ro", Mount { read_only: true, ..bind.clone() }),
+        ("type=bind,src=/a,dst=/b,readonly=false,bind-propagation=rprivate", bind.clone()),
         (
             "type=bind,src=/a,dst=/b,bind-propagation=rslave,bind-recursive=disabled,relabel=shared,bind-create-src",
             Mount {
@@ -155,13 +111,7 @@ fn mounts() {
                 ..bind.clone()
             },
         ),
-        (
-            "type=bind,\"source=/a,b\",target=/b",
-            Mount {
-                source: "/a,b".into(),
-                ..bind.clone()
-            },
-        ),
+        ("type=bind,\"source=/a,b\",target=/b", Mount { source: "/a,b".into(), ..bind.clone() }),
         ("type=tmpfs,target=/t", tmpfs.clone()),
         (
             "type=tmpfs,dst=/t,tmpfs-size=64m,tmpfs-mode=1770,tmpfs-exec",
@@ -183,37 +133,19 @@ fn mounts() {
 #[test]
 fn invalid_mounts_are_rejected() {
     for (text, words) in [
-        (
-            "type=cluster,source=a,target=/b",
-            "\"cluster\" is not supported",
-        ),
+        ("type=cluster,source=a,target=/b", "\"cluster\" is not supported"),
         ("type=floppy,target=/b", "unknown mount type \"floppy\""),
         ("type=bind,source=/a", "target is required"),
         (
             "type=bind,src=/a,dst=/b,tmpfs-size=1m",
             "cannot mix option tmpfs-size with mount type \"bind\"",
         ),
-        (
-            "type=tmpfs,dst=/b,bind-propagation=rprivate",
-            "cannot mix option bind-propagation",
-        ),
-        (
-            "type=bind,src=/a,dst=/b,bind-propagation=loud",
-            "unknown bind-propagation \"loud\"",
-        ),
-        (
-            "type=tmpfs,dst=/b,tmpfs-mode=99",
-            "is not an octal file mode",
-        ),
-        (
-            "type=tmpfs,dst=/b,tmpfs-size=x",
-            "invalid value for tmpfs-size",
-        ),
+        ("type=tmpfs,dst=/b,bind-propagation=rprivate", "cannot mix option bind-propagation"),
+        ("type=bind,src=/a,dst=/b,bind-propagation=loud", "unknown bind-propagation \"loud\""),
+        ("type=tmpfs,dst=/b,tmpfs-mode=99", "is not an octal file mode"),
+        ("type=tmpfs,dst=/b,tmpfs-size=x", "invalid value for tmpfs-size"),
         ("type=bind,src=/a,dst=/b,ro=maybe", "invalid value for ro"),
-        (
-            "type=bind,src=/a,dst=/b,color=red",
-            "unexpected key \"color\"",
-        ),
+        ("type=bind,src=/a,dst=/b,color=red", "unexpected key \"color\""),
         ("type=bind,src=/a,dst=/b,loud", "invalid field \"loud\""),
         (
             "type=bind,volume-nocopy,src=/a,dst=/b",
@@ -237,39 +169,21 @@ fn security_options_are_read_as_by_docker() {
         SecurityOption::AppArmor(AppArmorOptions { mode, profile })
     };
     let seccomp = |mode, profile: &str| {
-        SecurityOption::Seccomp(SeccompOptions {
-            mode,
-            profile: profile.to_owned(),
-        })
+        SecurityOption::Seccomp(SeccompOptions { mode, profile: profile.to_owned() })
     };
     for (text, expected) in [
         ("no-new-privileges", SecurityOption::NoNewPrivileges(true)),
-        (
-            "no-new-privileges=true",
-            SecurityOption::NoNewPrivileges(true),
-        ),
-        (
-            "no-new-privileges:true",
-            SecurityOption::NoNewPrivileges(true),
-        ),
-        (
-            "no-new-privileges=false",
-            SecurityOption::NoNewPrivileges(false),
-        ),
+        ("no-new-privileges=true", SecurityOption::NoNewPrivileges(true)),
+        ("no-new-privileges:true", SecurityOption::NoNewPrivileges(true)),
+        ("no-new-privileges=false", SecurityOption::NoNewPrivileges(false)),
         ("seccomp=unconfined", seccomp(SeccompMode::Unconfined, "")),
         ("seccomp=builtin", seccomp(SeccompMode::Default, "")),
         (
             "seccomp=profile.json",
             seccomp(SeccompMode::Custom, r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#),
         ),
-        (
-            "apparmor=docker-default",
-            apparmor(AppArmorMode::Default, ""),
-        ),
-        (
-            "apparmor:/bin/web",
-            apparmor(AppArmorMode::Default, "/bin/web"),
-        ),
+        ("apparmor=docker-default", apparmor(AppArmorMode::Default, "")),
+        ("apparmor:/bin/web", apparmor(AppArmorMode::Default, "/bin/web")),
         ("apparmor=unconfined", apparmor(AppArmorMode::Disabled, "")),
         (
             "label=level:s0:c1,c2",
@@ -277,10 +191,7 @@ fn security_options_are_read_as_by_docker() {
         ),
         (
             "label:disable",
-            SecurityOption::Label(SelinuxContext {
-                disable: true,
-                ..SelinuxContext::default()
-            }),
+            SecurityOption::Label(SelinuxContext { disable: true, ..SelinuxContext::default() }),
         ),
     ] {
         assert_eq!(security_option(text, read), Ok(expected), "{text}");
@@ -314,11 +225,7 @@ fn devices_are_read_as_by_docker() {
         ("nvidia.com/gpu=all", ["nvidia.com/gpu=all", "", ""]),
     ] {
         let found = device(text).unwrap();
-        let found = [
-            found.path_on_host,
-            found.path_in_container,
-            found.cgroup_permissions,
-        ];
+        let found = [found.path_on_host, found.path_in_container, found.cgroup_permissions];
         assert_eq!(found, parts, "{text}");
     }
     assert!(device("fuse").is_err() && device("/a:/b:r:w").is_err());
@@ -330,26 +237,17 @@ fn devices_are_read_as_by_docker() {
         ("some", None),
     ] {
         let names = names.map(|names| -> Vec<_> {
-            names
-                .iter()
-                .map(|name| format!("nvidia.com/gpu={name}"))
-                .collect()
+            names.iter().map(|name| format!("nvidia.com/gpu={name}")).collect()
         });
         let found = gpus(text).ok();
-        let found = found.map(|all| {
-            all.into_iter()
-                .map(|one| one.path_on_host)
-                .collect::<Vec<_>>()
-        });
+        let found =
+            found.map(|all| all.into_iter().map(|one| one.path_on_host).collect::<Vec<_>>());
         assert_eq!(found, names, "{text}");
     }
     assert_eq!(generic_resource("gpu=2"), Ok(("gpu".to_owned(), 2)));
     for text in ["gpu", "gpu=0", "=1", "gpu=x"] {
         assert!(generic_resource(text).is_err(), "{text}");
     }
-    assert_eq!(
-        byte_rate("/dev/sda:1m"),
-        Ok(("/dev/sda".to_owned(), 1 << 20))
-    );
+    assert_eq!(byte_rate("/dev/sda:1m"), Ok(("/dev/sda".to_owned(), 1 << 20)));
     assert!(byte_rate("sda:1m").is_err() && byte_rate("/dev/sda").is_err());
 }

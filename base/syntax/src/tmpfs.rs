@@ -15,15 +15,8 @@ const FLAGS: [(&str, &str); 6] = [
 ];
 
 /// Flags that describe every tmpfs of a container, or that current kernels ignore.
-const WITHOUT_EFFECT: [&str; 7] = [
-    "defaults",
-    "relatime",
-    "norelatime",
-    "mand",
-    "nomand",
-    "private",
-    "rprivate",
-];
+const WITHOUT_EFFECT: [&str; 7] =
+    ["defaults", "relatime", "norelatime", "mand", "nomand", "private", "rprivate"];
 
 /// Parses a temporary file system. Programs in it cannot be executed by default, as in Docker.
 pub fn tmpfs(text: &str) -> Result<Mount, String> {
@@ -31,18 +24,12 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
     if !target.starts_with('/') {
         return Err("it must be PATH[:OPTIONS] with an absolute path".to_owned());
     }
-    let mut mount = Mount {
-        kind: MountKind::Tmpfs,
-        target: target.into(),
-        ..Mount::default()
-    };
+    let mut mount = Mount { kind: MountKind::Tmpfs, target: target.into(), ..Mount::default() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
             Some(("size", size)) if !size.ends_with('%') => {
                 mount.tmpfs_size_bytes = amount::bytes(size)?;
-                mount
-                    .tmpfs_options
-                    .retain(|earlier| name_of(earlier) != "size");
+                mount.tmpfs_options.retain(|earlier| name_of(earlier) != "size");
             }
             Some(("mode", mode)) => {
                 let parsed = u32::from_str_radix(mode, 8);
@@ -66,10 +53,7 @@ pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String>
     let is_number = |text: &str| text.parse::<u32>().is_ok() && !text.starts_with('+');
     let (is_valid, expected) = match option.split_once('=') {
         Some(("uid" | "gid", id)) => (is_number(id), "a number"),
-        Some(("size", size)) => (
-            size.strip_suffix('%').is_some_and(is_number),
-            "a percentage",
-        ),
+        Some(("size", size)) => (size.strip_suffix('%').is_some_and(is_number), "a percentage"),
         Some(("nr_inodes" | "nr_blocks", count)) => {
             let digits = count.strip_suffix(['k', 'm', 'g']).unwrap_or(count);
             (is_number(digits), "a number, which can end with k, m or g")
@@ -104,18 +88,12 @@ mod tests {
     fn options_are_those_of_mount() {
         let mount = tmpfs("/run:rw,noexec,nosuid,size=64m,mode=1770").unwrap();
         assert_eq!((mount.kind, &*mount.target), (MountKind::Tmpfs, "/run"));
-        assert_eq!(
-            (mount.tmpfs_size_bytes, mount.tmpfs_mode),
-            (64 << 20, 0o1770)
-        );
+        assert_eq!((mount.tmpfs_size_bytes, mount.tmpfs_mode), (64 << 20, 0o1770));
         assert!(!mount.tmpfs_exec && !mount.read_only);
         let mount = tmpfs("/run:exec,ro").unwrap();
         assert!(mount.tmpfs_exec && mount.read_only);
         let mount = tmpfs("/run:exec,ro,noexec,rw").unwrap();
-        assert!(
-            !mount.tmpfs_exec && !mount.read_only,
-            "the last one applies"
-        );
+        assert!(!mount.tmpfs_exec && !mount.read_only, "the last one applies");
         for (text, words) in [
             ("run", "absolute path"),
             ("/run:size=x", "it must be a size"),

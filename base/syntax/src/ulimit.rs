@@ -11,9 +11,5 @@ pub fn ulimit(text: &str) -> Result<Ulimit, String> {
     if name.is_empty() {
         return Err(wrong());
     }
-    Ok(Ulimit {
-        name: name.into(),
-        soft: number(soft)?,
-        hard: number(hard)?,
-    })
+    Ok(Ulimit { name: name.into(), soft: number(soft)?, hard: number(hard)? })
 }

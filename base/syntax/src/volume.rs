@@ -56,11 +56,7 @@ pub fn volume(text: &str) -> Result<Mount, String> {
         keys.push(',');
         keys.push_str(key);
     }
-    Ok(Mount {
-        source: from,
-        target: target.into(),
-        ..mount(&keys)?
-    })
+    Ok(Mount { source: from, target: target.into(), ..mount(&keys)? })
 }
 
 /// Applies a key of `--mount` for volumes or images. Returns the type of mount that it belongs to;
@@ -123,21 +119,12 @@ mod tests {
             (
                 "/srv:/data:ro,Z",
                 Mount {
-                    bind: BindOptions {
-                        relabel: Relabel::Private,
-                        ..BindOptions::default()
-                    },
+                    bind: BindOptions { relabel: Relabel::Private, ..BindOptions::default() },
                     ..expected(MountKind::Bind, "/srv", true)
                 },
             ),
-            (
-                "/srv:/data:rprivate",
-                expected(MountKind::Bind, "/srv", false),
-            ),
-            (
-                "./x:/data",
-                expected(MountKind::Bind, here.to_str().unwrap(), false),
-            ),
+            ("/srv:/data:rprivate", expected(MountKind::Bind, "/srv", false)),
+            ("./x:/data", expected(MountKind::Bind, here.to_str().unwrap(), false)),
         ] {
             assert_eq!(volume(text), Ok(mount), "{text}");
         }
@@ -162,11 +149,7 @@ mod tests {
                     volume-label=team=x,volume-opt=type=nfs,volume-opt=device=:/srv,\
                     \"volume-opt=o=addr=10.0.0.1,rw\"";
         let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        let options = [
-            ("type", "nfs"),
-            ("device", ":/srv"),
-            ("o", "addr=10.0.0.1,rw"),
-        ];
+        let options = [("type", "nfs"), ("device", ":/srv"), ("o", "addr=10.0.0.1,rw")];
         let volume = VolumeOptions {
             no_copy: true,
             labels: [pair(("team", "x"))].into(),
@@ -178,22 +161,13 @@ mod tests {
         };
         let given = mount(text).unwrap();
         let kind = MountKind::Volume;
-        assert_eq!(
-            given,
-            Mount {
-                volume,
-                ..expected(kind, "db", false)
-            }
-        );
+        assert_eq!(given, Mount { volume, ..expected(kind, "db", false) });
         let image = mount("type=image,source=web:1,target=/data,image-subpath=srv").unwrap();
         assert_eq!(image.image.subpath, "srv");
         for (text, words) in [
             ("target=/a,volume-label==x", "it must be NAME=VALUE"),
             ("target=/a,volume-subpath", "must be a key=value pair"),
-            (
-                "target=/a,image-subpath=x",
-                "cannot mix option image-subpath",
-            ),
+            ("target=/a,image-subpath=x", "cannot mix option image-subpath"),
             ("target=/a,tmpfs-size=1m", "cannot mix option tmpfs-size"),
         ] {
             let problem = mount(text).unwrap_err();

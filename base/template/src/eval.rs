@@ -13,10 +13,8 @@ const ALTERNATIVES: [&str; 2] = ["Global", "Replicated"];
 
 /// Executes the nodes of a template with `data` as dot.
 pub(super) fn execute(nodes: &[Node], data: &Value) -> Result<String, TemplateError> {
-    let mut execution = Execution {
-        out: String::new(),
-        variables: vec![(String::new(), data.clone())],
-    };
+    let mut execution =
+        Execution { out: String::new(), variables: vec![(String::new(), data.clone())] };
     execution.nodes(nodes, data)?;
     Ok(execution.out)
 }
@@ -54,10 +52,7 @@ impl Execution {
                     self.out.push_str(&functions::text(&value));
                 }
             }
-            Node::If {
-                branches,
-                otherwise,
-            } => {
+            Node::If { branches, otherwise } => {
                 for (condition, body) in branches {
                     if functions::is_true(&self.pipeline(condition, dot)?) {
                         return self.scope(body, dot, outer);
@@ -65,22 +60,14 @@ impl Execution {
                 }
                 return self.scope(otherwise, dot, outer);
             }
-            Node::With {
-                pipeline,
-                body,
-                otherwise,
-            } => {
+            Node::With { pipeline, body, otherwise } => {
                 let value = self.pipeline(pipeline, dot)?;
                 if functions::is_true(&value) {
                     return self.scope(body, &value, outer);
                 }
                 return self.scope(otherwise, dot, outer);
             }
-            Node::Range {
-                pipeline,
-                body,
-                otherwise,
-            } => {
+            Node::Range { pipeline, body, otherwise } => {
                 return self.range(pipeline, body, otherwise, dot);
             }
         }
@@ -96,18 +83,13 @@ impl Execution {
     ) -> Result<(), TemplateError> {
         let outer = self.variables.len();
         let items: Vec<(Value, Value)> = match self.commands(pipeline, dot)? {
-            Value::Array(items) => items
-                .into_iter()
-                .enumerate()
-                .map(|(i, item)| (Value::from(i), item))
-                .collect(),
+            Value::Array(items) => {
+                items.into_iter().enumerate().map(|(i, item)| (Value::from(i), item)).collect()
+            }
             Value::Object(map) => {
                 let mut items: Vec<_> = map.into_iter().collect();
                 items.sort_by(|a, b| a.0.cmp(&b.0));
-                items
-                    .into_iter()
-                    .map(|(key, item)| (Value::from(key), item))
-                    .collect()
+                items.into_iter().map(|(key, item)| (Value::from(key), item)).collect()
             }
             Value::Null => vec![],
             value @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
@@ -140,11 +122,7 @@ impl Execution {
         match pipeline.variables.as_slice() {
             [] => {}
             [name] if pipeline.assign => {
-                let known = self
-                    .variables
-                    .iter_mut()
-                    .rev()
-                    .find(|(known, _)| known == name);
+                let known = self.variables.iter_mut().rev().find(|(known, _)| known == name);
                 match known {
                     Some((_, stored)) => *stored = value.clone(),
                     None => return Err(undefined(pipeline.at, name)),
@@ -170,10 +148,8 @@ impl Execution {
     }
 
     fn command(&mut self, command: &Command, piped: Option<Value>, dot: &Value) -> Evaluated {
-        let (first, rest) = command
-            .operands
-            .split_first()
-            .expect("the parser rejects empty commands");
+        let (first, rest) =
+            command.operands.split_first().expect("the parser rejects empty commands");
         if let OperandKind::Function(name) = &first.kind {
             let mut arguments = rest
                 .iter()
@@ -205,9 +181,7 @@ impl Execution {
             OperandKind::Literal(value) => value.clone(),
             OperandKind::Variable(name) => {
                 let known = self.variables.iter().rev().find(|(known, _)| known == name);
-                known
-                    .map(|(_, value)| value.clone())
-                    .ok_or_else(|| undefined(operand.at, name))?
+                known.map(|(_, value)| value.clone()).ok_or_else(|| undefined(operand.at, name))?
             }
             OperandKind::Function(name) => {
                 functions::call(name, &[]).map_err(|p| TemplateError::new(operand.at, p))?
@@ -249,10 +223,7 @@ fn fields(mut value: Value, fields: &[String], at: usize) -> Evaluated {
             value => {
                 return Err(TemplateError::new(
                     at,
-                    format!(
-                        "no field {path}.{field}: {path} is {}",
-                        functions::kind(&value)
-                    ),
+                    format!("no field {path}.{field}: {path} is {}", functions::kind(&value)),
                 ));
             }
         };

@@ -138,10 +138,7 @@ mod tests {
             ("{{$x := .A}}", unsupported),
             ("{{secret \"a\" \"b\"}}", unsupported),
             ("{{if .A}}{{end}}", "blocks are not supported here"),
-            (
-                "hunter2 {{.A",
-                "\"{{\" is not closed by \"}}\" (at character 9)",
-            ),
+            ("hunter2 {{.A", "\"{{\" is not closed by \"}}\" (at character 9)"),
         ] {
             let error = fill(text);
             assert!(error.starts_with("! template: "), "{text}: {error}");

@@ -16,10 +16,8 @@ pub(super) fn text(value: &Value) -> String {
             format!("[{}]", items.join(" "))
         }
         Value::Object(map) => {
-            let mut items: Vec<String> = map
-                .iter()
-                .map(|(key, value)| format!("{key}:{}", text(value)))
-                .collect();
+            let mut items: Vec<String> =
+                map.iter().map(|(key, value)| format!("{key}:{}", text(value))).collect();
             items.sort();
             format!("map[{}]", items.join(" "))
         }
@@ -71,9 +69,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Called {
         if count == wanted {
             Ok(())
         } else {
-            Err(format!(
-                "wrong number of arguments for {name}: want {wanted}, got {count}"
-            ))
+            Err(format!("wrong number of arguments for {name}: want {wanted}, got {count}"))
         }
     };
     let at_least = |wanted: usize| {
@@ -94,9 +90,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Called {
         "split" => exactly(2).and_then(|()| split(&arguments[0], &arguments[1])),
         "pad" => exactly(3).and_then(|()| pad(arguments)),
         "truncate" => exactly(2).and_then(|()| truncate(&arguments[0], &arguments[1])),
-        "print" => Ok(Value::from(
-            arguments.iter().map(text).collect::<Vec<_>>().join(""),
-        )),
+        "print" => Ok(Value::from(arguments.iter().map(text).collect::<Vec<_>>().join(""))),
         "println" => {
             let words: Vec<String> = arguments.iter().map(text).collect();
             Ok(Value::from(format!("{}\n", words.join(" "))))
@@ -107,13 +101,8 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Called {
         "not" => exactly(1).map(|()| Value::from(!is_true(&arguments[0]))),
         "and" => at_least(1).map(|()| pick(arguments, |value| !is_true(value))),
         "or" => at_least(1).map(|()| pick(arguments, is_true)),
-        "eq" => at_least(2).map(|()| {
-            Value::from(
-                arguments[1..]
-                    .iter()
-                    .any(|other| same(&arguments[0], other)),
-            )
-        }),
+        "eq" => at_least(2)
+            .map(|()| Value::from(arguments[1..].iter().any(|other| same(&arguments[0], other)))),
         "ne" => exactly(2).map(|()| Value::from(!same(&arguments[0], &arguments[1]))),
         "lt" => exactly(2).and_then(|()| order(name, arguments, Ordering::is_lt)),
         "le" => exactly(2).and_then(|()| order(name, arguments, Ordering::is_le)),
@@ -137,11 +126,7 @@ fn map_text(name: &str, value: &Value, change: impl Fn(&str) -> String) -> Calle
 fn title(text: &str) -> String {
     let mut first = true;
     let raise = |c: char| {
-        let raised = if first {
-            c.to_uppercase().to_string()
-        } else {
-            c.to_string()
-        };
+        let raised = if first { c.to_uppercase().to_string() } else { c.to_string() };
         first = !c.is_alphanumeric();
         raised
     };
@@ -164,9 +149,9 @@ fn join(list: &Value, separator: &Value) -> Called {
 
 fn split(whole: &Value, separator: &Value) -> Called {
     match (whole, separator) {
-        (Value::String(whole), Value::String(separator)) => Ok(Value::from(
-            whole.split(separator.as_str()).collect::<Vec<_>>(),
-        )),
+        (Value::String(whole), Value::String(separator)) => {
+            Ok(Value::from(whole.split(separator.as_str()).collect::<Vec<_>>()))
+        }
         _ => Err("split takes two strings".to_owned()),
     }
 }
@@ -242,21 +227,18 @@ fn same(a: &Value, b: &Value) -> bool {
 fn order(name: &str, arguments: &[Value], wanted: impl Fn(Ordering) -> bool) -> Called {
     let order = match (&arguments[0], &arguments[1]) {
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
-        (Value::Number(a), Value::Number(b)) => a
-            .as_f64()
-            .zip(b.as_f64())
-            .and_then(|(a, b)| a.partial_cmp(&b)),
+        (Value::Number(a), Value::Number(b)) => {
+            a.as_f64().zip(b.as_f64()).and_then(|(a, b)| a.partial_cmp(&b))
+        }
         _ => None,
     };
-    order
-        .map(|order| Value::from(wanted(order)))
-        .ok_or_else(|| {
-            format!(
-                "{name} compares two numbers or two strings, not {} and {}",
-                kind(&arguments[0]),
-                kind(&arguments[1])
-            )
-        })
+    order.map(|order| Value::from(wanted(order))).ok_or_else(|| {
+        format!(
+            "{name} compares two numbers or two strings, not {} and {}",
+            kind(&arguments[0]),
+            kind(&arguments[1])
+        )
+    })
 }
 
 /// Supports the verbs `%s %v %d %q %t %x %f %%` with `-`, width and precision.
@@ -281,27 +263,17 @@ fn printf(arguments: &[Value]) -> Called {
             out.push('%');
             continue;
         }
-        let value = values
-            .next()
-            .ok_or_else(|| format!("printf: missing argument for %{verb}"))?;
+        let value = values.next().ok_or_else(|| format!("printf: missing argument for %{verb}"))?;
         out.push_str(&aligned(&spec, verb, value)?);
     }
     Ok(Value::from(out))
 }
 
 fn aligned(spec: &str, verb: char, value: &Value) -> Result<String, String> {
-    let (left, spec) = spec
-        .strip_prefix('-')
-        .map_or((false, spec), |spec| (true, spec));
-    let (width, precision) = spec
-        .split_once('.')
-        .map_or((spec, None), |(w, p)| (w, Some(p)));
+    let (left, spec) = spec.strip_prefix('-').map_or((false, spec), |spec| (true, spec));
+    let (width, precision) = spec.split_once('.').map_or((spec, None), |(w, p)| (w, Some(p)));
     let number = |text: &str| -> Result<usize, String> {
-        if text.is_empty() {
-            Ok(0)
-        } else {
-            amount(&Value::from(text.parse::<u64>().ok()))
-        }
+        if text.is_empty() { Ok(0) } else { amount(&Value::from(text.parse::<u64>().ok())) }
     };
     let precision = precision.map(number).transpose()?;
     let shown = match (verb, value) {
@@ -320,9 +292,5 @@ fn aligned(spec: &str, verb: char, value: &Value) -> Result<String, String> {
         _ => return Err(format!("printf: %{verb} cannot show {}", kind(value))),
     };
     let width = number(width)?;
-    Ok(if left {
-        format!("{shown:<width$}")
-    } else {
-        format!("{shown:>width$}")
-    })
+    Ok(if left { format!("{shown:<width$}") } else { format!("{shown:>width$}") })
 }

@@ -42,11 +42,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, TemplateError> {
     // Allocated with the final size, because growing would leave copies in memory.
     let mut chars = Zeroizing::new(Vec::with_capacity(text.len()));
     chars.extend(text.chars());
-    let mut lexer = Lexer {
-        chars,
-        at: 0,
-        tokens: vec![],
-    };
+    let mut lexer = Lexer { chars, at: 0, tokens: vec![] };
     lexer.run()?;
     Ok(lexer.tokens)
 }
@@ -110,10 +106,7 @@ impl Lexer {
             let spaced = self.at > before;
             let at = self.at;
             if self.at >= self.chars.len() {
-                return Err(TemplateError::new(
-                    opened_at,
-                    "\"{{\" is not closed by \"}}\"",
-                ));
+                return Err(TemplateError::new(opened_at, "\"{{\" is not closed by \"}}\""));
             }
             if self.looking_at("}}") {
                 self.at += 2;
@@ -152,10 +145,7 @@ impl Lexer {
             self.at += 2;
             return Ok(false);
         }
-        Err(TemplateError::new(
-            opened_at,
-            "the comment is not closed by \"*/}}\"",
-        ))
+        Err(TemplateError::new(opened_at, "the comment is not closed by \"*/}}\""))
     }
 
     fn token(&mut self) -> Result<Kind, TemplateError> {
@@ -183,11 +173,7 @@ impl Lexer {
             '.' => {
                 self.at += 1;
                 let name = self.name();
-                Ok(if name.is_empty() {
-                    Kind::Dot
-                } else {
-                    Kind::Field(name)
-                })
+                Ok(if name.is_empty() { Kind::Dot } else { Kind::Field(name) })
             }
             '$' => {
                 self.at += 1;
@@ -199,10 +185,7 @@ impl Lexer {
             _ => {
                 let name = self.name();
                 if name.is_empty() {
-                    return Err(TemplateError::new(
-                        at,
-                        format!("unexpected character {c:?}"),
-                    ));
+                    return Err(TemplateError::new(at, format!("unexpected character {c:?}")));
                 }
                 Ok(Kind::Word(name))
             }
@@ -211,10 +194,7 @@ impl Lexer {
 
     fn name(&mut self) -> String {
         let start = self.at;
-        while self
-            .peek(0)
-            .is_some_and(|c| c.is_alphanumeric() || c == '_')
-        {
+        while self.peek(0).is_some_and(|c| c.is_alphanumeric() || c == '_') {
             self.at += 1;
         }
         self.chars[start..self.at].iter().collect()
@@ -223,10 +203,7 @@ impl Lexer {
     fn number(&mut self) -> Result<Kind, TemplateError> {
         let start = self.at;
         self.at += 1;
-        while self
-            .peek(0)
-            .is_some_and(|c| c.is_ascii_alphanumeric() || c == '.')
-        {
+        while self.peek(0).is_some_and(|c| c.is_ascii_alphanumeric() || c == '.') {
             self.at += 1;
         }
         let text: String = self.chars[start..self.at].iter().collect();
@@ -263,10 +240,7 @@ impl Lexer {
                 c => text.push(c),
             }
         }
-        Err(TemplateError::new(
-            start,
-            "the string is not closed by '\"'",
-        ))
+        Err(TemplateError::new(start, "the string is not closed by '\"'"))
     }
 
     fn raw(&mut self) -> Result<Kind, TemplateError> {
@@ -275,9 +249,7 @@ impl Lexer {
         while let Some(c) = self.peek(0) {
             self.at += 1;
             if c == '`' {
-                return Ok(Kind::String(
-                    self.chars[start + 1..self.at - 1].iter().collect(),
-                ));
+                return Ok(Kind::String(self.chars[start + 1..self.at - 1].iter().collect()));
             }
         }
         Err(TemplateError::new(start, "the string is not closed by '`'"))
@@ -294,9 +266,7 @@ impl Lexer {
     }
 
     fn looking_at(&self, text: &str) -> bool {
-        text.chars()
-            .enumerate()
-            .all(|(ahead, c)| self.peek(ahead) == Some(c))
+        text.chars().enumerate().all(|(ahead, c)| self.peek(ahead) == Some(c))
     }
 
     fn push(&mut self, kind: Kind, at: usize, spaced: bool) {

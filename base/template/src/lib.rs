@@ -35,18 +35,13 @@ pub struct TemplateError {
 
 impl TemplateError {
     fn new(at: usize, problem: impl Into<String>) -> Self {
-        Self {
-            at,
-            problem: problem.into(),
-        }
+        Self { at, problem: problem.into() }
     }
 }
 
 impl Template {
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
-        Ok(Self {
-            nodes: parse::template(lex::tokens(text)?)?,
-        })
+        Ok(Self { nodes: parse::template(lex::tokens(text)?)? })
     }
 
     /// Renders `data`.

@@ -13,20 +13,9 @@ use super::lex::{Kind, Token};
 pub(super) enum Node {
     Text(Zeroizing<String>),
     Output(Pipeline),
-    If {
-        branches: Vec<(Pipeline, Vec<Node>)>,
-        otherwise: Vec<Node>,
-    },
-    With {
-        pipeline: Pipeline,
-        body: Vec<Node>,
-        otherwise: Vec<Node>,
-    },
-    Range {
-        pipeline: Pipeline,
-        body: Vec<Node>,
-        otherwise: Vec<Node>,
-    },
+    If { branches: Vec<(Pipeline, Vec<Node>)>, otherwise: Vec<Node> },
+    With { pipeline: Pipeline, body: Vec<Node>, otherwise: Vec<Node> },
+    Range { pipeline: Pipeline, body: Vec<Node>, otherwise: Vec<Node> },
 }
 
 /// `$x := .A | upper`: the result of each command is the last argument of the next one.
@@ -68,18 +57,13 @@ const DEPTH_MAX: usize = 100;
 
 pub(super) fn template(tokens: Vec<Token>) -> Result<Vec<Node>, TemplateError> {
     let end = tokens.last().map_or(0, |token| token.at);
-    let mut parser = Parser {
-        tokens: tokens.into(),
-        last_at: end,
-        depth: 0,
-    };
+    let mut parser = Parser { tokens: tokens.into(), last_at: end, depth: 0 };
     let (nodes, closing) = parser.nodes()?;
     match closing {
         None => Ok(nodes),
-        Some((word, at)) => Err(TemplateError::new(
-            at,
-            format!("{{{{{word}}}}} does not belong to any block"),
-        )),
+        Some((word, at)) => {
+            Err(TemplateError::new(at, format!("{{{{{word}}}}} does not belong to any block")))
+        }
     }
 }
 
@@ -122,20 +106,12 @@ impl Parser {
                         }
                         "else" => return Ok((nodes, Some((word, at)))),
                         "if" => nodes.push(self.if_block(at)?),
-                        "with" => {
-                            nodes.push(self.block(at, |pipeline, body, otherwise| Node::With {
-                                pipeline,
-                                body,
-                                otherwise,
-                            })?)
-                        }
-                        "range" => {
-                            nodes.push(self.block(at, |pipeline, body, otherwise| Node::Range {
-                                pipeline,
-                                body,
-                                otherwise,
-                            })?)
-                        }
+                        "with" => nodes.push(self.block(at, |pipeline, body, otherwise| {
+                            Node::With { pipeline, body, otherwise }
+                        })?),
+                        "range" => nodes.push(self.block(at, |pipeline, body, otherwise| {
+                            Node::Range { pipeline, body, otherwise }
+                        })?),
                         _ => {
                             return Err(TemplateError::new(
                                 at,
@@ -189,10 +165,7 @@ impl Parser {
             match closing {
                 None => return Err(unclosed(at, "if")),
                 Some((word, _)) if word == "end" => {
-                    return Ok(Node::If {
-                        branches,
-                        otherwise: vec![],
-                    });
+                    return Ok(Node::If { branches, otherwise: vec![] });
                 }
                 Some(_) => {
                     if matches!(self.keyword(), Some((word, _)) if word == "if") {
@@ -200,10 +173,7 @@ impl Parser {
                     }
                     self.close()?;
                     let otherwise = self.last_part(at, "if")?;
-                    return Ok(Node::If {
-                        branches,
-                        otherwise,
-                    });
+                    return Ok(Node::If { branches, otherwise });
                 }
             }
         }
@@ -245,12 +215,7 @@ impl Parser {
         while self.next_if(|token| token.kind == Kind::Pipe).is_some() {
             commands.push(self.command()?);
         }
-        Ok(Pipeline {
-            at,
-            variables,
-            assign,
-            commands,
-        })
+        Ok(Pipeline { at, variables, assign, commands })
     }
 
     /// Parses `$x :=`, `$x =` or `$i, $x :=` at the start of a pipeline.
@@ -276,13 +241,10 @@ impl Parser {
         };
         let at = self.at();
         // Each variable is followed by a comma or an operator.
-        let names = self
-            .tokens
-            .drain(..2 * count)
-            .filter_map(|token| match token.kind {
-                Kind::Variable(name) => Some(name),
-                _ => None,
-            });
+        let names = self.tokens.drain(..2 * count).filter_map(|token| match token.kind {
+            Kind::Variable(name) => Some(name),
+            _ => None,
+        });
         let names: Vec<String> = names.collect();
         if names.iter().any(String::is_empty) {
             return Err(TemplateError::new(at, "$ alone cannot be set"));
@@ -331,10 +293,7 @@ impl Parser {
                 self.enter()?;
                 let group = self.pipeline()?;
                 self.depth -= 1;
-                if self
-                    .next_if(|token| token.kind == Kind::RightParen)
-                    .is_none()
-                {
+                if self.next_if(|token| token.kind == Kind::RightParen).is_none() {
                     return Err(TemplateError::new(at, "\"(\" is not closed by \")\""));
                 }
                 OperandKind::Group(group)
@@ -347,11 +306,7 @@ impl Parser {
             }
         };
         let chained = |token: &Token| !token.spaced && matches!(token.kind, Kind::Field(_));
-        while let Some(Token {
-            kind: Kind::Field(name),
-            ..
-        }) = self.next_if(chained)
-        {
+        while let Some(Token { kind: Kind::Field(name), .. }) = self.next_if(chained) {
             fields.push(name);
         }
         Ok(Some(Operand { at, kind, fields }))
@@ -359,9 +314,7 @@ impl Parser {
 
     fn close(&mut self) -> Result<(), TemplateError> {
         match self.tokens.pop_front() {
-            Some(Token {
-                kind: Kind::Close, ..
-            }) => Ok(()),
+            Some(Token { kind: Kind::Close, .. }) => Ok(()),
             Some(token) => Err(TemplateError::new(token.at, "expected \"}}\"")),
             None => Err(TemplateError::new(self.last_at, "\"}}\" is missing")),
         }
@@ -373,8 +326,5 @@ impl Parser {
 }
 
 fn unclosed(at: usize, block: &str) -> TemplateError {
-    TemplateError::new(
-        at,
-        format!("the {block} block is not closed by {{{{end}}}}"),
-    )
+    TemplateError::new(at, format!("the {block} block is not closed by {{{{end}}}}"))
 }

@@ -92,9 +92,7 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
         other => match other.strip_prefix(LABELS) {
             Some(label) => {
                 let value = task.service_labels.get(label);
-                value
-                    .cloned()
-                    .ok_or_else(|| Error::Label(label.to_owned()))?
+                value.cloned().ok_or_else(|| Error::Label(label.to_owned()))?
             }
             None => return Err(Error::Unknown(other.to_owned())),
         },
@@ -143,20 +141,14 @@ mod tests {
     }
 
     fn task_node(platform: &Platform) -> TaskNode<'_> {
-        TaskNode {
-            hostname: "m1",
-            platform,
-        }
+        TaskNode { hostname: "m1", platform }
     }
 
     #[test]
     fn placeholders_are_filled_in() {
         let platform = Platform::new("linux", "x86_64");
         let replica = task();
-        let global = Task {
-            slot: 0,
-            ..replica.clone()
-        };
+        let global = Task { slot: 0, ..replica.clone() };
         let (task, node) = (TaskId::from_number(1), NodeId::from_number(3));
         let service = ServiceId::from_number(2);
         for (text, expected) in [
@@ -164,34 +156,19 @@ mod tests {
             ("{{.Service.Name}}-{{ .Task.Slot }}", "web-4".to_owned()),
             ("{{.Service.ID}}", service.to_string()),
             ("{{.Node.ID}}@{{.Node.Hostname}}", format!("{node}@m1")),
-            (
-                "{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}",
-                "linux/x86_64".to_owned(),
-            ),
+            ("{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}", "linux/x86_64".to_owned()),
             ("{{.Task.ID}}", task.to_string()),
             ("<{{.Task.Name}}>", format!("<web.4.{task}>")),
             ("{{.Service.Labels.tier}}", "db".to_owned()),
-            (
-                "{{index .Service.Labels \"com.example.x\"}}",
-                "y".to_owned(),
-            ),
+            ("{{index .Service.Labels \"com.example.x\"}}", "y".to_owned()),
             ("{{\"{{\"}}.Task.ID}}", "{{.Task.ID}}".to_owned()),
         ] {
-            assert_eq!(
-                expand(text, &replica, task_node(&platform)),
-                Ok(expected),
-                "{text}"
-            );
+            assert_eq!(expand(text, &replica, task_node(&platform)), Ok(expected), "{text}");
         }
-        for (text, expected) in [
-            ("{{.Task.Slot}}", node.to_string()),
-            ("{{.Task.Name}}", format!("web.{node}.{task}")),
-        ] {
-            assert_eq!(
-                expand(text, &global, task_node(&platform)),
-                Ok(expected),
-                "{text}"
-            );
+        for (text, expected) in
+            [("{{.Task.Slot}}", node.to_string()), ("{{.Task.Name}}", format!("web.{node}.{task}"))]
+        {
+            assert_eq!(expand(text, &global, task_node(&platform)), Ok(expected), "{text}");
         }
     }
 
@@ -201,14 +178,8 @@ mod tests {
         for (text, expected) in [
             ("{{.Task.Nme}}", "unknown placeholder {{.Task.Nme}}"),
             ("{{secret \"x\"}}", "unknown placeholder {{secret}}"),
-            (
-                "a{{.Task.ID",
-                "template: \"{{\" is not closed by \"}}\" (at character 2)",
-            ),
-            (
-                "{{.Service.Labels.zone}}",
-                "the service has no label \"zone\": set it with --label",
-            ),
+            ("a{{.Task.ID", "template: \"{{\" is not closed by \"}}\" (at character 2)"),
+            ("{{.Service.Labels.zone}}", "the service has no label \"zone\": set it with --label"),
         ] {
             let error = expand(text, &task(), task_node(&platform));
             assert_eq!(error.unwrap_err().to_string(), expected, "{text}");

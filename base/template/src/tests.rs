@@ -59,33 +59,15 @@ fn values_and_blocks() {
         ("{{(index .Spec.Labels \"owner\") | upper}}", "OPS"),
         ("{{with .Spec}}{{.Name}} of {{$.ID}}{{end}}", "web of abc"),
         ("{{if .Leader}}yes{{else}}no{{end}}", "yes"),
-        (
-            "{{if .UpdateStatus}}{{.UpdateStatus.State}}{{else}}none{{end}}",
-            "none",
-        ),
-        (
-            "{{if .Spec.Mode.Global}}all{{else}}{{.Spec.Mode.Replicated.Replicas}}{{end}}",
-            "3",
-        ),
-        (
-            "{{if eq .ID \"x\"}}1{{else if eq .ID \"abc\"}}2{{else}}3{{end}}",
-            "2",
-        ),
+        ("{{if .UpdateStatus}}{{.UpdateStatus.State}}{{else}}none{{end}}", "none"),
+        ("{{if .Spec.Mode.Global}}all{{else}}{{.Spec.Mode.Replicated.Replicas}}{{end}}", "3"),
+        ("{{if eq .ID \"x\"}}1{{else if eq .ID \"abc\"}}2{{else}}3{{end}}", "2"),
         ("{{range .Spec.Env}}{{.}};{{end}}", "A=1;B=2;"),
-        (
-            "{{range $i, $e := .Spec.Env}}{{$i}}:{{$e}} {{end}}",
-            "0:A=1 1:B=2 ",
-        ),
-        (
-            "{{range $k, $v := .Spec.Labels}}{{$k}}={{$v}},{{end}}",
-            "owner=ops,zone=a,",
-        ),
+        ("{{range $i, $e := .Spec.Env}}{{$i}}:{{$e}} {{end}}", "0:A=1 1:B=2 "),
+        ("{{range $k, $v := .Spec.Labels}}{{$k}}={{$v}},{{end}}", "owner=ops,zone=a,"),
         ("{{range .Spec.Empty}}x{{else}}empty{{end}}", "empty"),
         ("{{range .UpdateStatus}}x{{end}}", ""),
-        (
-            "{{$n := .Spec.Name}}{{range .Spec.Env}}{{$n}} {{end}}",
-            "web web ",
-        ),
+        ("{{$n := .Spec.Name}}{{range .Spec.Env}}{{$n}} {{end}}", "web web "),
         ("{{$n := 1}}{{if true}}{{$n = 2}}{{end}}{{$n}}", "2"),
         ("{{$n := 1}}{{if true}}{{$n := 2}}{{end}}{{$n}}", "1"),
         ("a {{- .ID -}} b", "aabcb"),
@@ -112,21 +94,12 @@ fn functions() {
             "{{printf \"%s has %d of %v%%\" .ID 3 .Spec.Mode.Replicated.Replicas}}",
             "abc has 3 of 3%",
         ),
-        (
-            "{{printf \"%-5s|%5s|%.2f|%q\" .ID .ID 1.5 .ID}}",
-            "abc  |  abc|1.50|\"abc\"",
-        ),
+        ("{{printf \"%-5s|%5s|%.2f|%q\" .ID .ID 1.5 .ID}}", "abc  |  abc|1.50|\"abc\""),
         ("{{len .Spec.Env}}{{len .Spec.Labels}}{{len .ID}}", "223"),
-        (
-            "{{if and .Leader (gt .Spec.Mode.Replicated.Replicas 2)}}big{{end}}",
-            "big",
-        ),
+        ("{{if and .Leader (gt .Spec.Mode.Replicated.Replicas 2)}}big{{end}}", "big"),
         ("{{or .UpdateStatus .ID}}", "abc"),
         ("{{not .Leader}}", "false"),
-        (
-            "{{ne .ID \"x\"}}{{lt 1 2}}{{le 2 2}}{{ge 1 2}}",
-            "truetruetruefalse",
-        ),
+        ("{{ne .ID \"x\"}}{{lt 1 2}}{{le 2 2}}{{ge 1 2}}", "truetruetruefalse"),
         ("{{eq .ID \"x\" \"abc\"}}", "true"),
     ] {
         assert_eq!(execute(template), expected, "{template}");
@@ -142,10 +115,7 @@ fn errors_have_reason_and_position() {
         ),
         ("{{.Spec.Nope}}", "no field .Spec.Nope: valid fields are"),
         ("{{.ID.Nope}}", "no field .ID.Nope: .ID is a string"),
-        (
-            "{{.UpdateStatus.State}}",
-            "no field .UpdateStatus.State: .UpdateStatus has no value",
-        ),
+        ("{{.UpdateStatus.State}}", "no field .UpdateStatus.State: .UpdateStatus has no value"),
         ("a{{.ID", "\"{{\" is not closed"),
         ("{{if .ID}}x", "the if block is not closed"),
         ("{{range .Spec.Env}}x", "block is not closed"),
@@ -158,10 +128,7 @@ fn errors_have_reason_and_position() {
         ("{{$x}}", "variable $x is not defined"),
         ("{{$x = 1}}", "variable $x is not defined"),
         ("{{\"a}}", "the string is not closed"),
-        (
-            "{{join .ID \",\"}}",
-            "join takes a list and a string, not a string and a string",
-        ),
+        ("{{join .ID \",\"}}", "join takes a list and a string, not a string and a string"),
         ("{{upper .Spec.Env}}", "upper takes a string, not a list"),
         ("{{upper}}", "for upper: want 1, got 0"),
         ("{{index .Spec.Env 9}}", "index 9 is outside a list of 2"),
@@ -175,10 +142,7 @@ fn errors_have_reason_and_position() {
         ("{{1x}}", "\"1x\" is not a number"),
         (&"{{if .ID}}".repeat(101), "more than 100 nested blocks"),
         (&format!("{{{{{}", "(".repeat(9999)), "is not closed"),
-        (
-            &format!("{{{{{}}}}}", "(".repeat(9999)),
-            "more than 100 nested",
-        ),
+        (&format!("{{{{{}}}}}", "(".repeat(9999)), "more than 100 nested"),
     ] {
         let outcome = execute(template);
         assert!(outcome.starts_with("! template: "), "{template}: {outcome}");

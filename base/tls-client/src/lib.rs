@@ -31,9 +31,8 @@ const SYSTEM_BUNDLES: [&str; 6] = [
 #[must_use]
 pub fn system_certificates() -> TrustedCertificates {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let mut candidates = configured
-        .into_iter()
-        .chain(SYSTEM_BUNDLES.map(|bundle| Path::new(bundle).to_owned()));
+    let mut candidates =
+        configured.into_iter().chain(SYSTEM_BUNDLES.map(|bundle| Path::new(bundle).to_owned()));
     let bundle = candidates.find_map(|path| std::fs::read(path).ok());
     let mut trusted = TrustedCertificates::default();
     for certificate in CertificateDer::pem_slice_iter(bundle.as_deref().unwrap_or_default()) {

@@ -29,19 +29,14 @@ pub struct PemFileError {
 
 impl PemFile {
     pub fn read(path: &Path) -> Result<Self, PemFileError> {
-        let content = std::fs::read(path).map_err(|error| PemFileError {
-            path: path.to_owned(),
-            reason: error.to_string(),
-        })?;
+        let content = std::fs::read(path)
+            .map_err(|error| PemFileError { path: path.to_owned(), reason: error.to_string() })?;
         Ok(Self::new(path, &content))
     }
 
     /// A file that is already in memory. Errors call it `name`.
     pub fn new(name: impl Into<PathBuf>, content: &[u8]) -> Self {
-        Self {
-            path: name.into(),
-            content: Zeroizing::new(on_own_lines(content)),
-        }
+        Self { path: name.into(), content: Zeroizing::new(on_own_lines(content)) }
     }
 
     /// The text of the file.
@@ -120,9 +115,7 @@ pub fn certified_key(certificates: &PemFile, key: &PemFile) -> Result<CertifiedK
     let public = private.public_key();
     let has_key = |der: &CertificateDer<'_>| {
         parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
-            public
-                .as_ref()
-                .is_none_or(|public| public.as_ref() == certificate.public_key().raw)
+            public.as_ref().is_none_or(|public| public.as_ref() == certificate.public_key().raw)
         })
     };
     let Some(leaf) = chain.iter().position(has_key) else {

@@ -26,10 +26,7 @@ pub struct TrustedCertificates {
 
 impl Default for TrustedCertificates {
     fn default() -> Self {
-        Self {
-            authorities: RootCertStore::empty(),
-            all: Vec::new(),
-        }
+        Self { authorities: RootCertStore::empty(), all: Vec::new() }
     }
 }
 
@@ -69,9 +66,7 @@ impl TrustedCertificates {
 }
 
 fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    parse_x509_certificate(der)
-        .ok()
-        .map(|(_, certificate)| certificate)
+    parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
 }
 
 /// Whether a CA without restrictions has issued a certificate.
@@ -85,9 +80,7 @@ fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -
         && issuer.is_ca()
         && may_issue()
         && ![OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA].contains(algorithm)
-        && certificate
-            .verify_signature(Some(issuer.public_key()))
-            .is_ok()
+        && certificate.verify_signature(Some(issuer.public_key())).is_ok()
 }
 
 #[derive(Debug)]

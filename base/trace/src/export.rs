@@ -15,15 +15,9 @@ use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider, SpanData};
 pub(crate) type Tracer = SdkTracer;
 
 /// Variables with the address of the collector, the most specific first.
-const ENDPOINTS: [&str; 2] = [
-    "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
-    "OTEL_EXPORTER_OTLP_ENDPOINT",
-];
+const ENDPOINTS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
 /// Variables with the protocol of the collector.
-const PROTOCOLS: [&str; 2] = [
-    "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL",
-    "OTEL_EXPORTER_OTLP_PROTOCOL",
-];
+const PROTOCOLS: [&str; 2] = ["OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL"];
 
 /// How long a process that ends waits for the collector.
 const FINISH_MAX: Duration = Duration::from_millis(500);
@@ -76,10 +70,7 @@ pub fn start(service: &'static str) -> Result<(), Error> {
     let exporter = SpanExporter::builder().with_tonic().build()?;
     let provider = SdkTracerProvider::builder()
         .with_resource(resource(service))
-        .with_batch_exporter(Exporter {
-            inner: exporter,
-            is_failing: AtomicBool::new(false),
-        })
+        .with_batch_exporter(Exporter { inner: exporter, is_failing: AtomicBool::new(false) })
         .build();
     send_to(provider);
     Ok(())
@@ -122,9 +113,7 @@ fn set(name: &str) -> Option<String> {
 }
 
 fn first_set(names: [&'static str; 2]) -> Option<Variable> {
-    names
-        .into_iter()
-        .find_map(|name| set(name).map(|value| (name, value)))
+    names.into_iter().find_map(|name| set(name).map(|value| (name, value)))
 }
 
 /// The description of this process.

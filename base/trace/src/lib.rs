@@ -37,9 +37,7 @@ pub struct Span(Option<Context>);
 impl Span {
     /// The first span of a trace: a command of a user.
     pub fn command(name: impl FnOnce() -> String) -> Self {
-        Self::begin(SpanKind::Client, &Context::new(), |tracer| {
-            tracer.span_builder(name())
-        })
+        Self::begin(SpanKind::Client, &Context::new(), |tracer| tracer.span_builder(name()))
     }
 
     /// The response to a request. It continues the trace of the request's [`HEADER`], or begins one.
@@ -49,9 +47,7 @@ impl Span {
         }
         let header = Header(header.unwrap_or_default());
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &header);
-        Self::begin(SpanKind::Server, &parent, |tracer| {
-            tracer.span_builder(name())
-        })
+        Self::begin(SpanKind::Server, &parent, |tracer| tracer.span_builder(name()))
     }
 
     /// A part of the work within which this is called. Empty outside of a trace.
@@ -144,9 +140,7 @@ impl Span {
 /// The position of the span within which this is called. `None` outside of a recorded trace.
 #[must_use]
 pub fn current() -> Option<TraceContext> {
-    is_enabled()
-        .then(|| Context::map_current(position))
-        .flatten()
+    is_enabled().then(|| Context::map_current(position)).flatten()
 }
 
 /// Makes work that is spawned a part of the span within which this is called.

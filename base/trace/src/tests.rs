@@ -24,28 +24,13 @@ fn settings_for_other_protocols_are_reported() {
         ("http://c:4318", Some("grpc"), None),
         ("http://[fd00::4318]", None, None),
         ("http://c:4318", None, Some("ENDPOINT is \"http://c:4318\"")),
-        (
-            "http://c:4318/v1/traces",
-            None,
-            Some("port 4317 by default"),
-        ),
-        (
-            "https://c:4317",
-            None,
-            Some("ENDPOINT is \"https://c:4317\""),
-        ),
-        (
-            "http://c:4318",
-            Some("http/protobuf"),
-            Some("PROTOCOL is \"http/protobuf\""),
-        ),
+        ("http://c:4318/v1/traces", None, Some("port 4317 by default")),
+        ("https://c:4317", None, Some("ENDPOINT is \"https://c:4317\"")),
+        ("http://c:4318", Some("http/protobuf"), Some("PROTOCOL is \"http/protobuf\"")),
     ] {
         let protocol = protocol.map(|it| ("PROTOCOL", String::from(it)));
         let result = export::check(("ENDPOINT", endpoint.to_owned()), protocol);
-        let error = result
-            .err()
-            .map(|error| error.to_string())
-            .unwrap_or_default();
+        let error = result.err().map(|error| error.to_string()).unwrap_or_default();
         assert_eq!(error.is_empty(), problem.is_none(), "{endpoint}: {error}");
         assert!(error.contains(problem.unwrap_or_default()), "{error}");
     }
@@ -74,11 +59,9 @@ async fn traces_continue_in_other_processes() {
 
     let spans = std::mem::take(&mut *recorded.0.lock().unwrap());
     let find = |name: &str| spans.iter().find(|span| span.name == name).unwrap();
-    for (name, parent) in [
-        ("response", "command"),
-        ("part", "response"),
-        ("consequence", "response"),
-    ] {
+    for (name, parent) in
+        [("response", "command"), ("part", "response"), ("consequence", "response")]
+    {
         let (span, parent) = (find(name), find(parent));
         assert_eq!(span.parent_span_id, parent.span_context.span_id(), "{name}");
         let traces = [span, parent].map(|it| it.span_context.trace_id());

@@ -48,14 +48,8 @@ pub enum Caller {
 
 impl Caller {
     /// All kinds of callers, in the order used by tables.
-    pub const ALL: [Self; 6] = [
-        Self::Worker,
-        Self::Manager,
-        Self::Local,
-        Self::Operator,
-        Self::Reader,
-        Self::Anyone,
-    ];
+    pub const ALL: [Self; 6] =
+        [Self::Worker, Self::Manager, Self::Local, Self::Operator, Self::Reader, Self::Anyone];
 }
 
 impl fmt::Display for Caller {
@@ -174,13 +168,7 @@ impl Policy {
                 return Err(DuplicateRule(operation));
             }
         }
-        Ok(Self {
-            rules: by_name,
-            tls,
-            registry,
-            rates: Rates::default(),
-            observer: None,
-        })
+        Ok(Self { rules: by_name, tls, registry, rates: Rates::default(), observer: None })
     }
 
     /// Reports refused requests.
@@ -212,12 +200,7 @@ impl Policy {
         };
         let origin = question.decide(direct, forwarded.as_ref());
         if let (Err(denial), Some(observer)) = (&origin, &self.observer) {
-            observer(Refused {
-                operation,
-                origin: &direct,
-                denial,
-                headers: request.headers(),
-            });
+            observer(Refused { operation, origin: &direct, denial, headers: request.headers() });
         }
         let origin = origin?;
         request.extensions_mut().insert(origin);
@@ -227,11 +210,7 @@ impl Policy {
 
 /// The origin according to the connection, before any header is evaluated.
 fn origin_of(extensions: &http::Extensions) -> Result<Origin, Denial> {
-    let direct = |peer, remote_addr| Origin {
-        peer,
-        remote_addr,
-        forwarded_by: None,
-    };
+    let direct = |peer, remote_addr| Origin { peer, remote_addr, forwarded_by: None };
     if let Some(conn) = extensions.get::<ConnInfo>() {
         conn.note_request();
         let peer = match conn.peer {
@@ -254,21 +233,14 @@ mod tests {
 
     #[test]
     fn front_ends_authorize_operations_by_any_name() {
-        let rules: [Rule; 2] = [
-            ("ContainerList", &[Caller::Local]),
-            ("SwarmUnlock", &[Caller::Manager]),
-        ];
+        let rules: [Rule; 2] =
+            [("ContainerList", &[Caller::Local]), ("SwarmUnlock", &[Caller::Manager])];
         let registry: Registry = Arc::new(|_| CertificateStatus::Good);
         let policy = Policy::new(rules, Tls::new(None).unwrap(), registry).unwrap();
         let mut request = http::Request::new(());
         let denial = policy.authorize("ContainerList", &mut request);
         assert_eq!(denial, Err(Denial::UnknownTransport));
-        let peer = UnixPeer {
-            uid: 0,
-            gid: 0,
-            pid: 1,
-            is_allowed: true,
-        };
+        let peer = UnixPeer { uid: 0, gid: 0, pid: 1, is_allowed: true };
         request.extensions_mut().insert(peer);
         assert_eq!(policy.authorize("ContainerList", &mut request), Ok(()));
         let origin: &Origin = request.extensions().get().unwrap();

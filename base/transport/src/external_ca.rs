@@ -130,10 +130,7 @@ impl ExternalCa<'_> {
             hosts,
             subject: Some(AskSubject {
                 common_name: node_id,
-                names: vec![AskName {
-                    organization: subject.cluster_id.to_string(),
-                    unit,
-                }],
+                names: vec![AskName { organization: subject.cluster_id.to_string(), unit }],
             }),
         };
         self.post(tls, &sign_request).await
@@ -169,9 +166,7 @@ impl ExternalCa<'_> {
         &self,
         what: impl Future<Output = Result<T, ExternalError>>,
     ) -> Result<T, ExternalError> {
-        let late = |_| ExternalError::Timeout {
-            url: self.url.to_owned(),
-        };
+        let late = |_| ExternalError::Timeout { url: self.url.to_owned() };
         timeout(REQUEST_TIMEOUT, what).await.map_err(late)?
     }
 
@@ -183,10 +178,7 @@ impl ExternalCa<'_> {
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(443);
         let connected = tls.connect_https(host, port, &self.roots).await;
-        connected.map_err(|source| ExternalError::Connect {
-            url: self.url.to_owned(),
-            source,
-        })
+        connected.map_err(|source| ExternalError::Connect { url: self.url.to_owned(), source })
     }
 
     async fn exchange(
@@ -194,14 +186,8 @@ impl ExternalCa<'_> {
         tls: &Tls,
         sign_request: &SignRequest<'_>,
     ) -> Result<String, ExternalError> {
-        let failed = |why: String| ExternalError::Request {
-            url: self.url.to_owned(),
-            why,
-        };
-        let refused = |why: String| ExternalError::Refused {
-            url: self.url.to_owned(),
-            why,
-        };
+        let failed = |why: String| ExternalError::Request { url: self.url.to_owned(), why };
+        let refused = |why: String| ExternalError::Refused { url: self.url.to_owned(), why };
         let uri = address(self.url)?;
         let stream = self.connect(tls, &uri).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
@@ -256,10 +242,7 @@ fn certificate(body: &[u8]) -> Result<String, String> {
 
 /// Parses the URL of an external CA.
 pub fn address(url: &str) -> Result<Uri, ExternalError> {
-    let wrong = |why: String| ExternalError::Url {
-        url: url.to_owned(),
-        why,
-    };
+    let wrong = |why: String| ExternalError::Url { url: url.to_owned(), why };
     let uri: Uri = url.parse().map_err(|error| wrong(format!("{error}")))?;
     if uri.scheme_str() != Some("https") || uri.host().is_none_or(str::is_empty) {
         return Err(wrong("expected https://HOST[:PORT]/PATH".to_owned()));
@@ -279,10 +262,7 @@ mod tests {
                 r#"{"success":true,"result":{"certificate":"pem"},"errors":[],"messages":[]}"#,
                 Ok("pem"),
             ),
-            (
-                r#"{"success":true,"result":{"certificate":"pem"},"errors":null}"#,
-                Ok("pem"),
-            ),
+            (r#"{"success":true,"result":{"certificate":"pem"},"errors":null}"#, Ok("pem")),
             (
                 r#"{"success":false,"result":null,"errors":[{"code":1,"message":"no"}]}"#,
                 Err(": no"),

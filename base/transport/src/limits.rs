@@ -32,12 +32,7 @@ pub(crate) struct Bucket {
 impl Bucket {
     /// Creates a full bucket.
     pub(crate) fn new(burst: u32, per_second: u32, now: Instant) -> Self {
-        Self {
-            burst: burst.into(),
-            per_second: per_second.into(),
-            left: burst.into(),
-            at: now,
-        }
+        Self { burst: burst.into(), per_second: per_second.into(), left: burst.into(), at: now }
     }
 
     /// Takes a token if one is available.

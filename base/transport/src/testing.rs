@@ -35,9 +35,7 @@ where
     });
     tasks.spawn(async move {
         let incoming = futures::stream::iter([Ok::<_, io::Error>(server)]);
-        let served = Server::builder()
-            .add_service(service)
-            .serve_with_incoming(incoming);
+        let served = Server::builder().add_service(service).serve_with_incoming(incoming);
         drop(served.await);
     });
     let mut client = Some(TokioIo::new(client));

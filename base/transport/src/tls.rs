@@ -60,10 +60,7 @@ impl Tls {
     /// Creates a handle. Without an identity, servers reject all connections and clients fail to
     /// connect until [`Tls::swap`] sets one.
     pub fn new(identity: Option<Identity>) -> Result<Self, Error> {
-        let tls = Self {
-            current: Arc::default(),
-            generation: Arc::default(),
-        };
+        let tls = Self { current: Arc::default(), generation: Arc::default() };
         if let Some(identity) = identity {
             tls.swap(identity)?;
         }
@@ -75,11 +72,7 @@ impl Tls {
         let server = config::server(&identity).map_err(Error::Config)?;
         let client = config::client(identity.key(), identity.chain(), identity.roots())
             .map_err(Error::Config)?;
-        self.current.store(Some(Arc::new(Current {
-            identity,
-            server,
-            client,
-        })));
+        self.current.store(Some(Arc::new(Current { identity, server, client })));
         self.generation.fetch_add(1, Ordering::Release);
         Ok(())
     }
@@ -96,27 +89,19 @@ impl Tls {
     }
 
     pub fn identity(&self) -> Option<Identity> {
-        self.current
-            .load()
-            .as_ref()
-            .map(|current| current.identity.clone())
+        self.current.load().as_ref().map(|current| current.identity.clone())
     }
 
     /// Accepts a single server connection. Requests a client certificate, and verifies it if the
     /// client sends one.
     pub fn acceptor(&self) -> Option<TlsAcceptor> {
-        self.current
-            .load()
-            .as_ref()
-            .map(|current| TlsAcceptor::from(Arc::clone(&current.server)))
+        self.current.load().as_ref().map(|current| TlsAcceptor::from(Arc::clone(&current.server)))
     }
 
     /// Settings for a single client connection.
     fn client(&self) -> Option<(Arc<ClientConfig>, Identity)> {
         let current = self.current.load();
-        current
-            .as_ref()
-            .map(|current| (Arc::clone(&current.client), current.identity.clone()))
+        current.as_ref().map(|current| (Arc::clone(&current.client), current.identity.clone()))
     }
 }
 

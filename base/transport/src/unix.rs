@@ -63,18 +63,10 @@ impl UnixPeer {
     fn of(stream: &UnixStream, access: Access) -> io::Result<Self> {
         let credentials = stream.peer_cred()?;
         let (uid, gid) = (credentials.uid(), credentials.gid());
-        let pid = credentials
-            .pid()
-            .and_then(|pid| u32::try_from(pid).ok())
-            .unwrap_or(0);
+        let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0);
         let mut gids = groups::of_peer(stream)?;
         gids.push(gid);
-        Ok(Self {
-            uid,
-            gid,
-            pid,
-            is_allowed: access.allows(uid, &gids),
-        })
+        Ok(Self { uid, gid, pid, is_allowed: access.allows(uid, &gids) })
     }
 }
 
@@ -106,16 +98,13 @@ pub fn incoming(
     access: Access,
     shutdown: CancellationToken,
 ) -> impl Stream<Item = io::Result<UnixConn>> + Send {
-    futures::stream::unfold(
-        (listener, shutdown),
-        move |(listener, shutdown)| async move {
-            let connection = tokio::select! {
-                () = shutdown.cancelled() => return None,
-                connection = next(&listener, access) => connection,
-            };
-            Some((Ok(connection), (listener, shutdown)))
-        },
-    )
+    futures::stream::unfold((listener, shutdown), move |(listener, shutdown)| async move {
+        let connection = tokio::select! {
+            () = shutdown.cancelled() => return None,
+            connection = next(&listener, access) => connection,
+        };
+        Some((Ok(connection), (listener, shutdown)))
+    })
 }
 
 async fn next(listener: &UnixListener, access: Access) -> UnixConn {
@@ -123,11 +112,7 @@ async fn next(listener: &UnixListener, access: Access) -> UnixConn {
         match listener.accept().await {
             Ok((stream, _)) => match UnixPeer::of(&stream, access) {
                 Ok(info) => {
-                    return Connection {
-                        stream,
-                        info,
-                        guard: None,
-                    };
+                    return Connection { stream, info, guard: None };
                 }
                 Err(error) => tracing::debug!(%error, "failed to identify local client"),
             },

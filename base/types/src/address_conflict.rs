@@ -25,15 +25,8 @@ pub struct AddressConflict {
 
 impl fmt::Display for AddressConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            subnet,
-            node,
-            machine_subnet,
-        } = self;
-        write!(
-            f,
-            "{subnet} overlaps with {machine_subnet}, which node {node} uses"
-        )
+        let Self { subnet, node, machine_subnet } = self;
+        write!(f, "{subnet} overlaps with {machine_subnet}, which node {node} uses")
     }
 }
 
@@ -82,11 +75,7 @@ pub fn conflict<'a>(
         let description = node.description.as_ref()?;
         description.network.used_subnets().find_map(|used| {
             let subnet = subnets.iter().find(|subnet| overlap(subnet, &used))?;
-            Some(AddressConflict {
-                subnet: *subnet,
-                node: node.hostname(),
-                machine_subnet: used,
-            })
+            Some(AddressConflict { subnet: *subnet, node: node.hostname(), machine_subnet: used })
         })
     })
 }
@@ -118,21 +107,12 @@ mod tests {
 
     #[test]
     fn conflict_names_the_node_and_its_subnet() {
-        let used = [
-            ("n1", "10.0.0.0/24"),
-            ("n2", "10.9.0.0/16"),
-            ("n3", "241.0.0.0/16"),
-        ];
+        let used = [("n1", "10.0.0.0/24"), ("n2", "10.9.0.0/16"), ("n3", "241.0.0.0/16")];
         let nodes = used.map(|(hostname, subnet)| {
-            let mut description = NodeDescription {
-                hostname: hostname.to_owned(),
-                ..NodeDescription::default()
-            };
+            let mut description =
+                NodeDescription { hostname: hostname.to_owned(), ..NodeDescription::default() };
             description.network.machine_subnets = vec![subnet.parse().unwrap()];
-            Node {
-                description: Some(description),
-                ..Node::new(NodeId::from_number(1))
-            }
+            Node { description: Some(description), ..Node::new(NodeId::from_number(1)) }
         });
         for (subnet, driver, expected) in [
             ("10.1.0.0/24", NetworkDriver::Overlay, None),
@@ -152,11 +132,7 @@ mod tests {
             let network = Network {
                 id: NetworkId::MIN,
                 meta: crate::Meta::default(),
-                spec: NetworkSpec {
-                    driver,
-                    pools: vec![pool],
-                    ..NetworkSpec::default()
-                },
+                spec: NetworkSpec { driver, pools: vec![pool], ..NetworkSpec::default() },
                 subnets: vec![],
             };
             let found = network_conflict(&network, &nodes);
@@ -171,9 +147,6 @@ mod tests {
             }
         }
         let text = conflict(&["10.0.0.0/25".parse().unwrap()], &nodes).unwrap();
-        assert_eq!(
-            text.to_string(),
-            "10.0.0.0/25 overlaps with 10.0.0.0/24, which node n1 uses"
-        );
+        assert_eq!(text.to_string(), "10.0.0.0/25 overlaps with 10.0.0.0/24, which node n1 uses");
     }
 }

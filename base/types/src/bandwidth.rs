@@ -28,10 +28,7 @@ impl Bandwidth {
                 .map_err(|problem| format!("invalid value {text:?} of label {label}: {problem}")),
             None => Ok(0),
         };
-        Ok(Self {
-            receive: rate(RECEIVE_LABEL)?,
-            send: rate(SEND_LABEL)?,
-        })
+        Ok(Self { receive: rate(RECEIVE_LABEL)?, send: rate(SEND_LABEL)? })
     }
 
     /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of another one,

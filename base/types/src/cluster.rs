@@ -144,11 +144,7 @@ pub struct ClusterNetworkSpec {
 
 impl Default for ClusterNetworkSpec {
     fn default() -> Self {
-        Self {
-            pools: vec![],
-            data_path_port: DATA_PATH_PORT_DEFAULT,
-            encrypt_all: false,
-        }
+        Self { pools: vec![], data_path_port: DATA_PATH_PORT_DEFAULT, encrypt_all: false }
     }
 }
 
@@ -327,8 +323,6 @@ impl fmt::Debug for RootRotation {
 impl fmt::Debug for RootCaState {
     /// Shows only the certificate, because logs must never contain keys or tokens.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RootCaState")
-            .field("cert_pem", &self.cert_pem)
-            .finish_non_exhaustive()
+        f.debug_struct("RootCaState").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
     }
 }

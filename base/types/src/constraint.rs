@@ -80,15 +80,10 @@ impl FromStr for Condition {
         let (operator, (key, value)) = [(Operator::Equal, "=="), (Operator::NotEqual, "!=")]
             .into_iter()
             .find_map(|(operator, sign)| Some((operator, text.split_once(sign)?)))
-            .ok_or_else(|| ConstraintError::Operator {
-                constraint: constraint(),
-            })?;
+            .ok_or_else(|| ConstraintError::Operator { constraint: constraint() })?;
         let (key, value) = (key.trim(), value.trim());
         if !is_key(key) {
-            return Err(ConstraintError::Key {
-                constraint: constraint(),
-                key: key.to_owned(),
-            });
+            return Err(ConstraintError::Key { constraint: constraint(), key: key.to_owned() });
         }
         if !is_value(value) {
             return Err(ConstraintError::Value {
@@ -96,11 +91,7 @@ impl FromStr for Condition {
                 value: value.to_owned(),
             });
         }
-        Ok(Self {
-            key: Key::named(key),
-            operator,
-            value: value.to_owned(),
-        })
+        Ok(Self { key: Key::named(key), operator, value: value.to_owned() })
     }
 }
 
@@ -108,15 +99,11 @@ impl Value for Condition {}
 
 fn is_key(key: &str) -> bool {
     let mut chars = key.chars();
-    let starts = chars
-        .next()
-        .is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
+    let starts = chars.next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
     let rest = chars.as_str();
     starts
         && !rest.is_empty()
-        && rest
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
+        && rest.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))
 }
 
 fn is_value(value: &str) -> bool {
@@ -152,8 +139,7 @@ impl Key {
 impl Constraint {
     /// False if the key is unknown. Such a constraint excludes every node.
     pub fn has_known_key(&self) -> bool {
-        self.value()
-            .is_ok_and(|condition| condition.key != Key::Unknown)
+        self.value().is_ok_and(|condition| condition.key != Key::Unknown)
     }
 
     /// True if it selects one node by its ID or hostname.
@@ -178,15 +164,12 @@ impl Condition {
         match &self.key {
             Key::NodeId => self.holds(self.is(node.id.as_str())),
             Key::Hostname => self.holds(self.is(reported(|d| &d.hostname))),
-            Key::Ip => self
-                .covers(node.status.addr)
-                .is_some_and(|covers| self.holds(covers)),
+            Key::Ip => self.covers(node.status.addr).is_some_and(|covers| self.holds(covers)),
             Key::Role => self.holds(self.is(&node.role.to_string())),
             Key::Os => self.holds(self.is(reported(|d| &d.platform.os))),
-            Key::Arch => self.holds(same_architecture(
-                &self.value,
-                reported(|d| &d.platform.architecture),
-            )),
+            Key::Arch => {
+                self.holds(same_architecture(&self.value, reported(|d| &d.platform.architecture)))
+            }
             Key::NodeLabel(name) => {
                 self.holds(self.is(node.spec.labels.get(name).map_or("", String::as_str)))
             }
@@ -220,10 +203,8 @@ impl Condition {
         let (network, length) = self.value.split_once('/')?;
         let network: IpAddr = network.parse().ok()?;
         // `u8` would also accept a sign.
-        let length: u32 = length
-            .bytes()
-            .all(|b| b.is_ascii_digit())
-            .then(|| length.parse().ok())??;
+        let length: u32 =
+            length.bytes().all(|b| b.is_ascii_digit()).then(|| length.parse().ok())??;
         match (network, addr) {
             (IpAddr::V4(_), _) if length > 32 => None,
             (IpAddr::V6(_), _) if length > 128 => None,
@@ -243,9 +224,7 @@ impl Condition {
 /// True if `node` fulfills all constraints.
 #[must_use]
 pub fn all_match(constraints: &[Constraint], node: &Node) -> bool {
-    constraints
-        .iter()
-        .all(|constraint| constraint.matches(node))
+    constraints.iter().all(|constraint| constraint.matches(node))
 }
 
 #[cfg(test)]

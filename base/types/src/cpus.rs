@@ -17,11 +17,7 @@ pub fn nano_cpus(text: &str) -> Result<u64, String> {
         return Err(format!("it can have at most {DECIMALS} decimals"));
     }
     let parse = |text: &str| {
-        if text.is_empty() {
-            Ok(0)
-        } else {
-            text.parse::<u64>()
-        }
+        if text.is_empty() { Ok(0) } else { text.parse::<u64>() }
     };
     let whole = parse(whole).map_err(|_| wrong())?;
     let nanos = parse(&format!("{fraction:0<DECIMALS$}")).map_err(|_| wrong())?;

@@ -38,11 +38,7 @@ impl Deployment {
     /// Stands for the settings that an earlier version of swarmd has stored.
     #[must_use]
     pub fn unrecorded(created_at: Timestamp) -> Self {
-        Self {
-            number: 1,
-            created_at,
-            ..Self::default()
-        }
+        Self { number: 1, created_at, ..Self::default() }
     }
 
     /// The number of the deployment that has introduced its settings.

@@ -19,11 +19,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         return Ok(Duration::ZERO);
     }
     if let Some(rest) = text.strip_prefix('-') {
-        return Err(if parse(rest).is_ok() {
-            "it cannot be negative".to_owned()
-        } else {
-            wrong()
-        });
+        return Err(if parse(rest).is_ok() { "it cannot be negative".to_owned() } else { wrong() });
     }
     let mut rest = text;
     let mut nanos: f64 = 0.0;
@@ -31,14 +27,10 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         return Err(wrong());
     }
     while !rest.is_empty() {
-        let end = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .ok_or_else(wrong)?;
+        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
         let number: f64 = rest[..end].parse().map_err(|_| wrong())?;
         rest = &rest[end..];
-        let end = rest
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(rest.len());
+        let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
         let unit = match &rest[..end] {
             "ns" => 1.0,
             "us" | "µs" | "μs" => 1e3,

@@ -40,14 +40,8 @@ pub fn value(text: &str) -> Cow<'_, str> {
 pub fn colored_line(text: &str) -> Cow<'_, str> {
     // Programs that write to a terminal end their lines with "\r\n".
     let text = text.strip_suffix('\r').unwrap_or(text);
-    let line = escape(text, |rest| {
-        color_len(rest).unwrap_or(usize::from(rest.starts_with('\t')))
-    });
-    if line.contains('\x1b') {
-        Cow::Owned(line.into_owned() + RESET)
-    } else {
-        line
-    }
+    let line = escape(text, |rest| color_len(rest).unwrap_or(usize::from(rest.starts_with('\t'))));
+    if line.contains('\x1b') { Cow::Owned(line.into_owned() + RESET) } else { line }
 }
 
 /// Length of the color sequence (SGR, ECMA-48 8.3.117) that starts the text.
@@ -106,10 +100,7 @@ mod tests {
     fn printable_text_is_unchanged() {
         for plain in ["", "web.1", "Grüße, 世界 🦀", "C:\\new", "שלום"] {
             for escaped in [text(plain), line(plain), value(plain), colored_line(plain)] {
-                assert!(
-                    matches!(escaped, Cow::Borrowed(it) if it == plain),
-                    "{plain}"
-                );
+                assert!(matches!(escaped, Cow::Borrowed(it) if it == plain), "{plain}");
             }
         }
     }
@@ -142,10 +133,7 @@ mod tests {
 
     #[test]
     fn colors_are_kept_in_program_output_only() {
-        assert_eq!(
-            colored_line("\x1b[1;31mred\x1b[m"),
-            "\x1b[1;31mred\x1b[m\x1b[0m"
-        );
+        assert_eq!(colored_line("\x1b[1;31mred\x1b[m"), "\x1b[1;31mred\x1b[m\x1b[0m");
         assert_eq!(text("\x1b[31mred"), r"\u001b[31mred");
         // Cursor movement, queries, key modes, titles, links, clipboard, and cut sequences.
         for hostile in [
@@ -175,10 +163,7 @@ mod tests {
         for json in [value.to_string(), format!("{value:#}")] {
             let escaped = text(&json);
             assert_ne!(escaped, json);
-            assert_eq!(
-                serde_json::from_str::<serde_json::Value>(&escaped).unwrap(),
-                value
-            );
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), value);
         }
     }
 }

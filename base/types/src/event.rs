@@ -57,10 +57,7 @@ impl Event {
     /// Creates an event of an object of this machine. The list that records it sets its index.
     #[must_use]
     pub fn local(time: Timestamp, kind: EventKind, action: &str, id: impl ToString) -> Self {
-        Self {
-            is_local: true,
-            ..Self::of_cluster(time, kind, action, id)
-        }
+        Self { is_local: true, ..Self::of_cluster(time, kind, action, id) }
     }
 
     /// Creates an event of an object of the cluster.
@@ -135,10 +132,7 @@ impl Serialize for Event {
             id: &'a str,
             attributes: &'a Labels,
         }
-        let actor = Actor {
-            id: &self.id,
-            attributes: &self.attributes,
-        };
+        let actor = Actor { id: &self.id, attributes: &self.attributes };
         let mut fields = serializer.serialize_struct("Event", 6)?;
         fields.serialize_field("Type", self.kind.name())?;
         fields.serialize_field("Action", &self.action)?;

@@ -135,9 +135,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
 /// The feature level that managers need to store these settings.
 #[must_use]
 pub fn cluster_level(spec: &ClusterSpec) -> u32 {
-    let has_own_time = spec
-        .replace_after
-        .is_some_and(|time| time != REPLACE_AFTER_DEFAULT);
+    let has_own_time = spec.replace_after.is_some_and(|time| time != REPLACE_AFTER_DEFAULT);
     highest([
         (TRUST_LEVEL, !spec.trusted_keys.is_empty()),
         (REPLACE_AFTER_LEVEL, has_own_time),
@@ -187,10 +185,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     let mut limits = spec.resources.block_io.limits.iter();
     highest([
         (2, !has_only_first_options(spec)),
-        (
-            3,
-            hosts.any(|host| host.address == HostAddress::HostGateway),
-        ),
+        (3, hosts.any(|host| host.address == HostAddress::HostGateway)),
         (SERVICE_LABELS_LEVEL, spec.uses_service_labels()),
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
         (8, !privileges.apparmor.profile.is_empty()),
@@ -199,9 +194,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
 }
 
 fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
-    let levels = used
-        .into_iter()
-        .filter_map(|(level, is_used)| is_used.then_some(level));
+    let levels = used.into_iter().filter_map(|(level, is_used)| is_used.then_some(level));
     levels.max().unwrap_or(1)
 }
 
@@ -275,11 +268,8 @@ mod tests {
 
     #[test]
     fn only_new_options_need_a_higher_level() {
-        let bind = || Mount {
-            source: "/srv".to_owned(),
-            target: "/data".into(),
-            ..Mount::default()
-        };
+        let bind =
+            || Mount { source: "/srv".to_owned(), target: "/data".into(), ..Mount::default() };
         let edits: [(&str, u32, Edit); 14] = [
             ("nothing", 1, |_, _| {}),
             ("bind mount", 1, |it, bind| it.container.mounts.push(bind)),
@@ -292,14 +282,9 @@ mod tests {
                 it.container.mounts.push(Mount { kind, ..bind });
             }),
             ("created source", 2, |it, bind| {
-                let bind_options = BindOptions {
-                    create_mountpoint: true,
-                    ..BindOptions::default()
-                };
-                it.container.mounts.push(Mount {
-                    bind: bind_options,
-                    ..bind
-                });
+                let bind_options =
+                    BindOptions { create_mountpoint: true, ..BindOptions::default() };
+                it.container.mounts.push(Mount { bind: bind_options, ..bind });
             }),
             ("AppArmor", 2, |it, _| {
                 it.container.privileges.apparmor.mode = AppArmorMode::Disabled;
@@ -314,9 +299,7 @@ mod tests {
             ("SELinux", 2, |it, _| {
                 it.container.privileges.selinux.disable = true;
             }),
-            ("log driver", 2, |it, _| {
-                it.log_driver = Some(LogDriver::default())
-            }),
+            ("log driver", 2, |it, _| it.log_driver = Some(LogDriver::default())),
             ("swap", 2, |it, _| it.resources.swap_bytes = Some(0)),
             ("label of the service", 3, |it, _| {
                 it.container.env = vec!["A={{.Service.Labels.tier}}".to_owned()];

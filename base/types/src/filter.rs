@@ -19,16 +19,8 @@ pub const CONTENT: &[&str] = &["id", "name", "label"];
 const VALUES: [(&str, &[&str]); 7] = [
     ("dangling", &["true", "false", "1", "0"]),
     ("enabled", &["true", "false", "1", "0"]),
-    (
-        "desired-state",
-        &[
-            "accepted", "ready", "running", "complete", "shutdown", "remove",
-        ],
-    ),
-    (
-        "mode",
-        &["replicated", "global", "replicated-job", "global-job"],
-    ),
+    ("desired-state", &["accepted", "ready", "running", "complete", "shutdown", "remove"]),
+    ("mode", &["replicated", "global", "replicated-job", "global-job"]),
     ("role", &["manager", "worker"]),
     ("scope", &["local", "swarm"]),
     ("type", &["builtin", "custom"]),
@@ -54,10 +46,9 @@ impl FromStr for Filter {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once('=') {
-            Some((key, value)) if !key.is_empty() && !value.is_empty() => Ok(Self {
-                key: key.trim().to_ascii_lowercase(),
-                value: value.trim().to_owned(),
-            }),
+            Some((key, value)) if !key.is_empty() && !value.is_empty() => {
+                Ok(Self { key: key.trim().to_ascii_lowercase(), value: value.trim().to_owned() })
+            }
             Some(_) | None => Err("it must be KEY=VALUE".to_owned()),
         }
     }
@@ -114,9 +105,7 @@ impl<'a> Filters<'a> {
 
     /// True if a filter with this key is `true` or `1` like `fact`, or if there is none.
     pub fn flag(&self, key: &str, fact: bool) -> bool {
-        self.any(key, |value| {
-            (value == "1" || value.eq_ignore_ascii_case("true")) == fact
-        })
+        self.any(key, |value| (value == "1" || value.eq_ignore_ascii_case("true")) == fact)
     }
 
     /// The values of all filters with this key.
@@ -157,10 +146,7 @@ mod tests {
         let filters = Filters::new(&given, &["name", "role"]).unwrap();
         assert!(filters.any("name", |value| value == "b"));
         assert!(!filters.any("name", |value| value == "c"));
-        assert!(
-            filters.any("id", |_| false),
-            "everything matches without a filter"
-        );
+        assert!(filters.any("id", |_| false), "everything matches without a filter");
         assert!(filters.any("role", |value| value == "manager"));
     }
 
@@ -200,10 +186,7 @@ mod tests {
     fn unknown_keys_are_rejected() {
         let given = filters(&["color=red"]);
         let error = Filters::new(&given, &["id", "name"]).unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "invalid filter \"color\": valid filters are id, name"
-        );
+        assert_eq!(error.to_string(), "invalid filter \"color\": valid filters are id, name");
         assert!("name".parse::<Filter>().is_err());
         assert!("=x".parse::<Filter>().is_err());
     }

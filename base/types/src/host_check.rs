@@ -24,10 +24,7 @@ impl Finding {
     /// Something does not work.
     #[must_use]
     pub fn error(check: &str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self {
-            is_error: true,
-            ..Self::warning(check, problem, remedy)
-        }
+        Self { is_error: true, ..Self::warning(check, problem, remedy) }
     }
 
     /// A function is limited.
@@ -112,11 +109,7 @@ impl Firewall {
     #[must_use]
     pub fn command(self, ports: &[impl AsRef<str>], source: Option<&str>) -> String {
         let is_ipv6 = source.is_some_and(|source| source.contains(':'));
-        let (family, iptables) = if is_ipv6 {
-            ("ipv6", "ip6tables")
-        } else {
-            ("ipv4", "iptables")
-        };
+        let (family, iptables) = if is_ipv6 { ("ipv6", "ip6tables") } else { ("ipv4", "iptables") };
         let ports = ports.iter().filter_map(|it| it.as_ref().split_once('/'));
         let open = |(port, protocol)| match (self, source) {
             (Self::Ufw, None) => format!("ufw allow {port}/{protocol}"),
@@ -136,10 +129,9 @@ impl Firewall {
         let parts: Vec<String> = ports.map(open).collect();
         match self {
             Self::Ufw | Self::Iptables => parts.join(" && "),
-            Self::Firewalld => format!(
-                "firewall-cmd --permanent {} && firewall-cmd --reload",
-                parts.join(" ")
-            ),
+            Self::Firewalld => {
+                format!("firewall-cmd --permanent {} && firewall-cmd --reload", parts.join(" "))
+            }
         }
     }
 }

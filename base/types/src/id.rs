@@ -43,10 +43,8 @@ fn encode(bytes: [u8; 16]) -> [u8; ID_LEN] {
 }
 
 fn parse(text: &str) -> Result<[u8; ID_LEN], ParseIdError> {
-    let bytes: [u8; ID_LEN] = text
-        .as_bytes()
-        .try_into()
-        .map_err(|_| ParseIdError(text.to_owned()))?;
+    let bytes: [u8; ID_LEN] =
+        text.as_bytes().try_into().map_err(|_| ParseIdError(text.to_owned()))?;
     // Snapshots contain hundreds of thousands of IDs: searching in `DIGITS` would take longer.
     if bytes.iter().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'z')) {
         Ok(bytes)
@@ -169,25 +167,15 @@ mod tests {
             assert_eq!(id.to_string().len(), ID_LEN);
             assert_eq!(id.to_string().parse::<TaskId>(), Ok(id));
         }
-        assert_eq!(
-            TaskId::from_number(36).to_string(),
-            "0000000000000000000000010"
-        );
-        assert_ne!(
-            TaskId::generate(&mut OsRandom),
-            TaskId::generate(&mut OsRandom)
-        );
+        assert_eq!(TaskId::from_number(36).to_string(), "0000000000000000000000010");
+        assert_ne!(TaskId::generate(&mut OsRandom), TaskId::generate(&mut OsRandom));
     }
 
     #[test]
     fn invalid_ids_are_rejected() {
-        for text in [
-            "",
-            "abc",
-            "ABCDEFGHIJKLMNOPQRSTUVWXY",
-            &"z".repeat(26),
-            "é23456789012345678901234",
-        ] {
+        for text in
+            ["", "abc", "ABCDEFGHIJKLMNOPQRSTUVWXY", &"z".repeat(26), "é23456789012345678901234"]
+        {
             assert!(text.parse::<NodeId>().is_err(), "{text}");
         }
     }

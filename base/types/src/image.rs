@@ -30,10 +30,7 @@ pub enum ImageNameError {
     #[error("image reference must be provided")]
     Missing,
     #[error("{text:?} is not a valid repository/tag: {problem}")]
-    Invalid {
-        text: String,
-        problem: ReferenceError,
-    },
+    Invalid { text: String, problem: ReferenceError },
 }
 
 /// An image reference, `registry/repository:tag@sha256:…`, in normalized form: `web` becomes
@@ -94,10 +91,7 @@ impl FromStr for ImageName {
                 Ok(Self::Id(format!("sha256:{digits}")))
             }
             Err(ReferenceError::Empty) => Err(ImageNameError::Missing),
-            Err(problem) => Err(ImageNameError::Invalid {
-                text: text.to_owned(),
-                problem,
-            }),
+            Err(problem) => Err(ImageNameError::Invalid { text: text.to_owned(), problem }),
         }
     }
 }
@@ -231,10 +225,7 @@ impl FromStr for Reference {
         // A colon before the last slash separates the registry's port.
         let after_slash = rest.rfind('/').map_or(0, |at| at + 1);
         let (name, tag) = match rest[after_slash..].find(':') {
-            Some(at) => (
-                &rest[..after_slash + at],
-                Some(&rest[after_slash + at + 1..]),
-            ),
+            Some(at) => (&rest[..after_slash + at], Some(&rest[after_slash + at + 1..])),
             None => (rest, None),
         };
         let (domain, path) = split_name(name)?;
@@ -244,12 +235,7 @@ impl FromStr for Reference {
         if let Some(digest) = digest {
             check_digest(digest)?;
         }
-        Ok(Self {
-            domain,
-            path,
-            tag: tag.map(str::to_owned),
-            digest: digest.map(str::to_owned),
-        })
+        Ok(Self { domain, path, tag: tag.map(str::to_owned), digest: digest.map(str::to_owned) })
     }
 }
 
@@ -259,11 +245,7 @@ fn split_name(name: &str) -> Result<(String, String), ReferenceError> {
         Some((first, rest)) if is_domain(first) => (first, rest),
         Some(_) | None => (DOMAIN_DEFAULT, name),
     };
-    let domain = if domain == DOMAIN_LEGACY {
-        DOMAIN_DEFAULT
-    } else {
-        domain
-    };
+    let domain = if domain == DOMAIN_LEGACY { DOMAIN_DEFAULT } else { domain };
     check_domain(domain)?;
     check_path(path)?;
     let path = if domain == DOMAIN_DEFAULT && !path.contains('/') {
@@ -316,11 +298,7 @@ fn check_domain(domain: &str) -> Result<(), ReferenceError> {
     let host_is_good = host.is_none_or(|host| host.split('.').all(is_domain_component));
     let port_is_good =
         port.is_none_or(|port| !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()));
-    if host_is_good && port_is_good {
-        Ok(())
-    } else {
-        Err(ReferenceError::BadDomain)
-    }
+    if host_is_good && port_is_good { Ok(()) } else { Err(ReferenceError::BadDomain) }
 }
 
 fn is_domain_component(part: &str) -> bool {

@@ -129,11 +129,7 @@ mod tests {
         let pinned = format!("web:1@{digest}");
         for (image, platforms, expected) in [
             (pinned.as_str(), vec![], true),
-            (
-                pinned.as_str(),
-                vec![Platform::new("linux", "amd64")],
-                false,
-            ),
+            (pinned.as_str(), vec![Platform::new("linux", "amd64")], false),
             ("web:1", vec![], false),
             (digest.as_str(), vec![], false),
         ] {

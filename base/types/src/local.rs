@@ -140,10 +140,8 @@ impl PortRange {
         let [first, .., last] = ports else {
             return None;
         };
-        (first.target_port == last.target_port).then(|| Self {
-            port: first.clone(),
-            last: last.published_port,
-        })
+        (first.target_port == last.target_port)
+            .then(|| Self { port: first.clone(), last: last.published_port })
     }
 }
 

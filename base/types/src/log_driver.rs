@@ -19,15 +19,8 @@ const FILE_OPTIONS: [&str; 3] = ["max-size", "max-file", "compress"];
 /// The same options for the copy of logs that are sent elsewhere. `service logs` reads it.
 const CACHE_OPTIONS: [&str; 3] = ["cache-max-size", "cache-max-file", "cache-compress"];
 const CACHE_DISABLED: &str = "cache-disabled";
-const COMMON_OPTIONS: [&str; 7] = [
-    "mode",
-    "max-buffer-size",
-    "tag",
-    "labels",
-    "labels-regex",
-    "env",
-    "env-regex",
-];
+const COMMON_OPTIONS: [&str; 7] =
+    ["mode", "max-buffer-size", "tag", "labels", "labels-regex", "env", "env-regex"];
 
 /// Smallest size of a log file or a buffer in bytes.
 const SIZE_MIN: u64 = 1 << 10;
@@ -49,10 +42,7 @@ pub struct LogDriver {
 
 impl Default for LogDriver {
     fn default() -> Self {
-        Self {
-            name: "json-file".to_owned(),
-            options: BTreeMap::new(),
-        }
+        Self { name: "json-file".to_owned(), options: BTreeMap::new() }
     }
 }
 
@@ -98,11 +88,7 @@ impl Default for LogFiles {
     /// 10 MiB in total: a tenth of Docker's `local` driver, because a node keeps the logs of all
     /// tasks in its history.
     fn default() -> Self {
-        Self {
-            size_max: 2 << 20,
-            count_max: 5,
-            compress: false,
-        }
+        Self { size_max: 2 << 20, count_max: 5, compress: false }
     }
 }
 
@@ -260,10 +246,7 @@ impl LogDriver {
 }
 
 fn error(key: &str, problem: String) -> LogDriverError {
-    LogDriverError {
-        field: format!("Options[{key:?}]"),
-        problem,
-    }
+    LogDriverError { field: format!("Options[{key:?}]"), problem }
 }
 
 /// The value of an option that is false by default.

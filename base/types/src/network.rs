@@ -143,14 +143,8 @@ pub enum NetworkDriver {
 
 impl NetworkDriver {
     /// All drivers, in the order in which messages list them.
-    pub const ALL: [Self; 6] = [
-        Self::Overlay,
-        Self::Bridge,
-        Self::Macvlan,
-        Self::Ipvlan,
-        Self::Host,
-        Self::None,
-    ];
+    pub const ALL: [Self; 6] =
+        [Self::Overlay, Self::Bridge, Self::Macvlan, Self::Ipvlan, Self::Host, Self::None];
 
     /// True if the network spans nodes, so that managers allocate its addresses.
     #[must_use]
@@ -259,14 +253,8 @@ mod tests {
 
     #[test]
     fn endpoint_and_node_macs_differ() {
-        assert_eq!(
-            endpoint_mac("10.0.0.5".parse().unwrap()),
-            [2, 0x42, 10, 0, 0, 5]
-        );
-        assert_eq!(
-            endpoint_mac("fd00::1:2".parse().unwrap()),
-            [2, 0x46, 0, 1, 0, 2]
-        );
+        assert_eq!(endpoint_mac("10.0.0.5".parse().unwrap()), [2, 0x42, 10, 0, 0, 5]);
+        assert_eq!(endpoint_mac("fd00::1:2".parse().unwrap()), [2, 0x46, 0, 1, 0, 2]);
         assert_eq!(node_mac(258), [2, 0x4e, 0, 0, 1, 2]);
     }
 }

@@ -40,9 +40,7 @@ impl Node {
     /// See [`NodeDescription::missing_volumes`].
     #[must_use]
     pub fn missing_volumes(&self) -> &[String] {
-        self.description
-            .as_ref()
-            .map_or(&[], |description| &description.missing_volumes)
+        self.description.as_ref().map_or(&[], |description| &description.missing_volumes)
     }
 
     /// A worker that has not registered yet.
@@ -63,10 +61,9 @@ impl Node {
 
     /// The hostname, or the node ID if no hostname was reported yet.
     pub fn hostname(&self) -> String {
-        self.description.as_ref().map_or_else(
-            || self.id.to_string(),
-            |description| description.hostname.clone(),
-        )
+        self.description
+            .as_ref()
+            .map_or_else(|| self.id.to_string(), |description| description.hostname.clone())
     }
 }
 

@@ -22,11 +22,7 @@ impl Platform {
     /// A platform without a variant.
     #[must_use]
     pub fn new(os: &str, architecture: &str) -> Self {
-        Self {
-            architecture: architecture.to_owned(),
-            os: os.to_owned(),
-            variant: String::new(),
-        }
+        Self { architecture: architecture.to_owned(), os: os.to_owned(), variant: String::new() }
     }
 
     /// The platform that this program was compiled for, with the names of images.
@@ -116,11 +112,7 @@ impl fmt::Display for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = |text: &str| if text.is_empty() { "?" } else { text }.to_owned();
         write!(f, "{}/{}", named(&self.os), named(&self.architecture))?;
-        if self.variant.is_empty() {
-            Ok(())
-        } else {
-            write!(f, "/{}", self.variant)
-        }
+        if self.variant.is_empty() { Ok(()) } else { write!(f, "/{}", self.variant) }
     }
 }
 
@@ -131,21 +123,14 @@ mod tests {
     fn platform(text: &str) -> Platform {
         let mut parts = text.split('/').map(str::to_owned);
         let mut next = || parts.next().unwrap_or_default();
-        Platform {
-            os: next(),
-            architecture: next(),
-            variant: next(),
-        }
+        Platform { os: next(), architecture: next(), variant: next() }
     }
 
     #[test]
     fn images_fit_their_own_platform_and_older_ones() {
         // Each list starts with the best image; those after the dash do not run.
         for (own, images) in [
-            (
-                "linux/amd64",
-                "linux/amd64 linux/386 - linux/amd64/v3 linux/arm64 windows/amd64",
-            ),
+            ("linux/amd64", "linux/amd64 linux/386 - linux/amd64/v3 linux/arm64 windows/amd64"),
             (
                 "linux/amd64/v3",
                 "linux/x86_64/v3 linux/amd64/v2 linux/amd64 linux/i386 - linux/amd64/v4",
@@ -162,10 +147,7 @@ mod tests {
         ] {
             let own = platform(own);
             let (runs, others) = images.split_once(" - ").unwrap();
-            let fits: Vec<_> = runs
-                .split(' ')
-                .map(|it| own.fit(&platform(it)).unwrap())
-                .collect();
+            let fits: Vec<_> = runs.split(' ').map(|it| own.fit(&platform(it)).unwrap()).collect();
             assert!(fits.is_sorted_by(|a, b| a > b), "{own}: {fits:?}");
             for other in others.split(' ') {
                 assert!(!own.can_run(&platform(other)), "{own} {other}");
@@ -189,10 +171,7 @@ mod tests {
                 assert!(fit >= Some(OWN_ARCHITECTURE), "{name}");
             }
         }
-        assert!(
-            own("amd64").can_run(&platform("")),
-            "old archives have none"
-        );
+        assert!(own("amd64").can_run(&platform("")), "old archives have none");
     }
 
     #[test]

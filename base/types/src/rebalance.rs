@@ -21,11 +21,7 @@ impl Rebalancing {
     /// The state after the request of a user, which also ends a rest.
     #[must_use]
     pub fn requested(&self) -> Self {
-        Self {
-            is_requested: true,
-            moves: self.moves.clone(),
-            ..Self::default()
-        }
+        Self { is_requested: true, moves: self.moves.clone(), ..Self::default() }
     }
 
     #[must_use]

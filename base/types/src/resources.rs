@@ -116,9 +116,7 @@ impl From<GenericResources> for Vec<GenericResource> {
 
 impl From<Vec<GenericResource>> for GenericResources {
     fn from(entries: Vec<GenericResource>) -> Self {
-        let entries = entries
-            .into_iter()
-            .map(|entry| entry.discrete_resource_spec);
+        let entries = entries.into_iter().map(|entry| entry.discrete_resource_spec);
         Self(entries.map(|one| (one.kind, one.value)).collect())
     }
 }
@@ -183,9 +181,6 @@ mod tests {
         let resources = GenericResources([("gpu".to_owned(), 2)].into());
         let json = r#"[{"DiscreteResourceSpec":{"Kind":"gpu","Value":2}}]"#;
         assert_eq!(serde_json::to_string(&resources).unwrap(), json);
-        assert_eq!(
-            serde_json::from_str::<GenericResources>(json).unwrap(),
-            resources
-        );
+        assert_eq!(serde_json::from_str::<GenericResources>(json).unwrap(), resources);
     }
 }

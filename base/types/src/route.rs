@@ -78,9 +78,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.trim_matches('-') == label
-            && label
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+            && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
     };
     let mut labels = host.strip_prefix("*.").unwrap_or(&host).split('.');
     if host.len() > HOST_BYTES_MAX || !labels.all(is_label) {
@@ -90,9 +88,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
     let path = path.strip_suffix('/').unwrap_or(path);
     let is_segment = |segment: &str| {
         !matches!(segment, "" | "." | "..")
-            && segment
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || b"-._~".contains(&it))
+            && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~".contains(&it))
     };
     if path.len() > PATH_BYTES_MAX || !path.split('/').skip(1).all(is_segment) {
         return Err(format!(
@@ -122,11 +118,7 @@ impl Route {
 
     #[must_use]
     pub fn with_target_of(self, other: &Self) -> Self {
-        Self {
-            port: other.port,
-            is_h2c: other.is_h2c,
-            ..self
-        }
+        Self { port: other.port, is_h2c: other.is_h2c, ..self }
     }
 
     /// Whether its host is one name that DNS servers can know.
@@ -134,10 +126,7 @@ impl Route {
     pub fn is_in_dns(&self) -> bool {
         let is_domain = |last: &str| last != "localhost" && last.parse::<u64>().is_err();
         !self.host.starts_with('*')
-            && self
-                .host
-                .rsplit_once('.')
-                .is_some_and(|(_, last)| is_domain(last))
+            && self.host.rsplit_once('.').is_some_and(|(_, last)| is_domain(last))
     }
 
     fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
@@ -152,10 +141,8 @@ impl Route {
                 let is_name =
                     |name: &&str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
                 let name = value.strip_prefix("secret:").filter(is_name);
-                self.tls = Tls::Secret(
-                    name.ok_or("tls must be auto, off or secret:NAME")?
-                        .to_owned(),
-                );
+                self.tls =
+                    Tls::Secret(name.ok_or("tls must be auto, off or secret:NAME")?.to_owned());
             }
             ("protocol", "http" | "h2c") => self.is_h2c = value == "h2c",
             ("protocol", _) => return Err("protocol must be http or h2c"),
@@ -254,18 +241,9 @@ mod tests {
     #[test]
     fn spellings_of_a_route_are_equal() {
         for (text, canonical) in [
-            (
-                "Shop.Example.COM./,port=80,TLS=Auto,timeout=1m",
-                "shop.example.com",
-            ),
-            (
-                "a.example/Api/v2/,strip,port=9",
-                "a.example/Api/v2,port=9,strip=true",
-            ),
-            (
-                "*.example.com,tls=secret:Wild",
-                "*.example.com,tls=secret:wild",
-            ),
+            ("Shop.Example.COM./,port=80,TLS=Auto,timeout=1m", "shop.example.com"),
+            ("a.example/Api/v2/,strip,port=9", "a.example/Api/v2,port=9,strip=true"),
+            ("*.example.com,tls=secret:Wild", "*.example.com,tls=secret:wild"),
             (
                 "localhost,protocol=h2c,tls=off,timeout=0",
                 "localhost,tls=off,protocol=h2c,timeout=0s",

@@ -80,11 +80,7 @@ pub struct ContentUse<'a> {
 impl<'a> ContentUse<'a> {
     /// The key of the content that all tasks share.
     pub fn key(&self) -> ContentKey {
-        ContentKey {
-            id: self.id,
-            version: self.version,
-            task: None,
-        }
+        ContentKey { id: self.id, version: self.version, task: None }
     }
 
     /// The file and its absolute path in the container; `None` for an environment variable.
@@ -167,10 +163,8 @@ impl<Id: Copy> Content<Id> {
 
     /// A copy without the data of the versions. Updates omit data that is already stored.
     pub fn without_data(&self) -> Self {
-        let version = |version: &ContentVersion| ContentVersion {
-            data: SecretBytes::default(),
-            ..*version
-        };
+        let version =
+            |version: &ContentVersion| ContentVersion { data: SecretBytes::default(), ..*version };
         Self {
             id: self.id,
             meta: self.meta,

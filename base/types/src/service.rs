@@ -120,8 +120,7 @@ impl Service {
     /// The side of one of its tasks. Without a trial, all are stable.
     #[must_use]
     pub fn side(&self, task: &Task) -> Side {
-        self.trial
-            .map_or(Side::Stable, |trial| trial.side(task.spec_version))
+        self.trial.map_or(Side::Stable, |trial| trial.side(task.spec_version))
     }
 
     /// The percentage of new connections for the candidates; `None` if they count like stable tasks.
@@ -135,16 +134,9 @@ impl Service {
     /// The percentage of requests that proxies copy to the candidates.
     #[must_use]
     pub fn shadow_share(&self) -> u8 {
-        let step = |trial: Trial| {
-            self.spec
-                .update_steps()
-                .get(usize::from(trial.passed_steps))
-                .copied()
-        };
-        self.trial
-            .filter(Trial::has_reached_step)
-            .and_then(step)
-            .map_or(0, |step| step.shadow)
+        let step =
+            |trial: Trial| self.spec.update_steps().get(usize::from(trial.passed_steps)).copied();
+        self.trial.filter(Trial::has_reached_step).and_then(step).map_or(0, |step| step.shadow)
     }
 
     /// Present if proxies report its requests. The time is the start of the step whose error rate counts, if there
@@ -170,10 +162,7 @@ impl Service {
     /// Whether failures have paused its trial, update or rollback.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        matches!(
-            self.update_state(),
-            Some(UpdateState::Paused | UpdateState::RollbackPaused)
-        )
+        matches!(self.update_state(), Some(UpdateState::Paused | UpdateState::RollbackPaused))
     }
 
     #[must_use]
@@ -231,8 +220,7 @@ impl Service {
 
     /// The trace to which work for this service belongs.
     pub fn trace_at(&self, now: Timestamp) -> Option<TraceContext> {
-        self.trace
-            .filter(|_| now.since(self.meta.updated_at) < TRACE_PERIOD)
+        self.trace.filter(|_| now.since(self.meta.updated_at) < TRACE_PERIOD)
     }
 
     /// Authenticated data for the encryption of [`Self::registry_auth`].
@@ -273,10 +261,7 @@ impl ServiceSpec {
     /// of a history.
     #[must_use]
     pub fn is_same_deployment(&self, other: &Self) -> bool {
-        let scaled = Self {
-            mode: other.mode,
-            ..self.clone()
-        };
+        let scaled = Self { mode: other.mode, ..self.clone() };
         scaled == *other
     }
 }
@@ -377,20 +362,14 @@ impl JobStatus {
             Some(_) => (Timestamp::default(), now),
             None => (now, Timestamp::default()),
         };
-        Self {
-            last_execution,
-            scheduled_at,
-            ..Self::default()
-        }
+        Self { last_execution, scheduled_at, ..Self::default() }
     }
 
     /// The run after this one, which replaces it.
     #[must_use]
     pub fn next(self, now: Timestamp) -> Self {
         Self {
-            job_iteration: JobIteration {
-                index: self.job_iteration.index + 1,
-            },
+            job_iteration: JobIteration { index: self.job_iteration.index + 1 },
             last_execution: now,
             earlier_runs: 0,
             ..self
@@ -417,10 +396,7 @@ mod tests {
 
     #[test]
     fn trace_ends_some_time_after_the_request() {
-        let trace = TraceContext {
-            trace_id: [1; 16],
-            span_id: [1; 8],
-        };
+        let trace = TraceContext { trace_id: [1; 16], span_id: [1; 8] };
         let requested_at = Timestamp::from_secs(1000);
         let mut service = Service::new(ServiceId::from_number(1), ServiceSpec::default());
         service.meta.updated_at = requested_at;

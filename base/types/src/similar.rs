@@ -15,8 +15,7 @@ pub fn similar<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     let near = known.filter(|(distance, known)| {
         *distance <= DISTANCE_MAX && *distance < name.len().max(known.len()).max(2)
     });
-    near.min_by_key(|(distance, _)| *distance)
-        .map(|(_, known)| known)
+    near.min_by_key(|(distance, _)| *distance).map(|(_, known)| known)
 }
 
 /// The end of an error message that proposes the most similar name; empty if there is none.

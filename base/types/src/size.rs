@@ -4,17 +4,12 @@
 pub fn bytes(text: &str) -> Result<u64, String> {
     let wrong = || "it must be a size like 512, 64m or 1.5g (units b, k, m, g, t)".to_owned();
     let lower = text.trim().to_ascii_lowercase();
-    let end = lower
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(lower.len());
+    let end = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
     let (number, unit) = lower.split_at(end);
     let unit = unit.trim_start();
     let letter = match unit {
         "" | "b" => "",
-        _ => unit
-            .strip_suffix("ib")
-            .or_else(|| unit.strip_suffix('b'))
-            .unwrap_or(unit),
+        _ => unit.strip_suffix("ib").or_else(|| unit.strip_suffix('b')).unwrap_or(unit),
     };
     let shift = match letter {
         "" => 0,

@@ -26,10 +26,7 @@ impl System {
         clock: impl Fn() -> Timestamp + Send + Sync + 'static,
         random: impl RandomSource + Send + 'static,
     ) -> Self {
-        Self {
-            clock: Arc::new(clock),
-            random: SharedRandom(Arc::new(Mutex::new(random))),
-        }
+        Self { clock: Arc::new(clock), random: SharedRandom(Arc::new(Mutex::new(random))) }
     }
 
     pub fn now(&self) -> Timestamp {
@@ -59,10 +56,7 @@ pub struct SharedRandom(Arc<Mutex<dyn RandomSource + Send>>);
 
 impl RandomSource for SharedRandom {
     fn bytes(&mut self) -> [u8; 16] {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .bytes()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).bytes()
     }
 }
 

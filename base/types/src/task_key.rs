@@ -32,10 +32,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
     let has_prefix = |task: &Task| !key.is_empty() && task.id.as_str().starts_with(key);
     let mut all = tasks.iter().copied();
     if let Some(task) = all.find(|task| task.id.as_str() == key) {
-        return Ok(Some(Selected {
-            task,
-            is_exact: true,
-        }));
+        return Ok(Some(Selected { task, is_exact: true }));
     }
     let named = matching(tasks, is_named);
     if !named.is_empty() {
@@ -54,10 +51,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
             ref found => only(found, key, Task::name)?,
         },
     };
-    Ok(task.map(|task| Selected {
-        task,
-        is_exact: false,
-    }))
+    Ok(task.map(|task| Selected { task, is_exact: false }))
 }
 
 fn matching<'a>(tasks: &[&'a Task], is_match: impl Fn(&Task) -> bool) -> Vec<&'a Task> {
@@ -82,11 +76,7 @@ fn only<'a>(
             let mut candidates: Vec<String> = running.iter().map(|task| name(task)).collect();
             candidates.sort();
             candidates.truncate(CANDIDATES_MAX);
-            Err(Ambiguous {
-                key: key.to_owned(),
-                count: running.len(),
-                candidates,
-            })
+            Err(Ambiguous { key: key.to_owned(), count: running.len(), candidates })
         }
     }
 }
@@ -107,10 +97,7 @@ mod tests {
             service_name: name.0.to_owned(),
             slot: name.1,
             desired_state,
-            status: TaskStatus {
-                state,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state, ..TaskStatus::default() },
             ..crate::testing::task(number << 100)
         };
         task.meta.created_at = Timestamp(u64::try_from(number).unwrap());
@@ -149,14 +136,8 @@ mod tests {
             ("job", Ok(None)),
             ("web.3", Ok(None)),
             ("", Ok(None)),
-            (
-                "web",
-                Err(r#""web" matches 2 tasks: select one of web.1, web.2"#),
-            ),
-            (
-                "0",
-                Err(r#""0" matches 4 tasks: select one of api.1, db.1, web.1, web.2"#),
-            ),
+            ("web", Err(r#""web" matches 2 tasks: select one of web.1, web.2"#)),
+            ("0", Err(r#""0" matches 4 tasks: select one of api.1, db.1, web.1, web.2"#)),
         ] {
             let references: Vec<&Task> = tasks.iter().collect();
             let selected = select(&references, key);

@@ -36,10 +36,7 @@ pub fn cluster() -> Cluster {
 /// A replicated service with the name `web`.
 #[must_use]
 pub fn service(number: u128) -> Service {
-    let spec = ServiceSpec {
-        name: "web".to_owned(),
-        ..ServiceSpec::default()
-    };
+    let spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
     Service::new(ServiceId::from_number(number), spec)
 }
 
@@ -57,17 +54,11 @@ pub fn service_on(number: u128, networks: &[u128], ports: &[PublishedPort]) -> S
         aliases: vec![format!("alias{id}")],
         ..NetworkAttachmentSpec::default()
     });
-    let task = TaskSpec {
-        networks: networks.collect(),
-        ..TaskSpec::default()
-    };
+    let task = TaskSpec { networks: networks.collect(), ..TaskSpec::default() };
     let spec = ServiceSpec {
         name: format!("s{number}"),
         task: Arc::new(task),
-        endpoint: EndpointSpec {
-            ports: ports.to_vec(),
-            ..EndpointSpec::default()
-        },
+        endpoint: EndpointSpec { ports: ports.to_vec(), ..EndpointSpec::default() },
         ..ServiceSpec::default()
     };
     Service::new(ServiceId::from_number(number), spec)
@@ -88,10 +79,7 @@ pub fn node(number: u128) -> Node {
             feature_level: FEATURE_LEVEL,
             ..NodeDescription::default()
         }),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         ..Node::new(NodeId::from_number(number))
     }
 }

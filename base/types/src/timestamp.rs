@@ -11,10 +11,7 @@ impl Timestamp {
     /// Reads the system clock. Only the outermost functions call it; all others receive the time as
     /// an argument.
     #[must_use]
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the one place that reads the wall clock"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "the one place that reads the wall clock")]
     pub fn now() -> Self {
         let since = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
@@ -37,10 +34,7 @@ impl Timestamp {
     /// The time after a duration of `by`.
     #[must_use]
     pub fn plus(self, by: Duration) -> Self {
-        Self(
-            self.0
-                .saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)),
-        )
+        Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
     }
 
     /// False for the zero timestamp.
@@ -98,11 +92,7 @@ pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     if let Ok(at) = text.parse::<Timestamp>() {
         return Ok(at);
     }
-    for zoned in [
-        format!("{text}Z"),
-        format!("{text}T00:00:00Z"),
-        format!("{text}:00Z"),
-    ] {
+    for zoned in [format!("{text}Z"), format!("{text}T00:00:00Z"), format!("{text}:00Z")] {
         if let Ok(at) = zoned.parse::<Timestamp>() {
             return Ok(at);
         }
@@ -115,11 +105,11 @@ pub fn point(text: &str, now: Timestamp) -> Result<Timestamp, String> {
             let ago = u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX);
             Ok(Timestamp(now.0.saturating_sub(ago)))
         }
-        Err(_) => Err(
-            "it must be a timestamp like 2026-01-02T13:23:37Z, Unix time in seconds, or a \
+        Err(_) => {
+            Err("it must be a timestamp like 2026-01-02T13:23:37Z, Unix time in seconds, or a \
              relative time like 42m"
-                .to_owned(),
-        ),
+                .to_owned())
+        }
     }
 }
 
@@ -130,12 +120,7 @@ fn seconds(text: &str) -> Option<Timestamp> {
         return None;
     }
     let nanos: u64 = format!("{fraction:0<9}").parse().ok()?;
-    Some(Timestamp(
-        secs.parse::<u64>()
-            .ok()?
-            .checked_mul(1_000_000_000)?
-            .checked_add(nanos)?,
-    ))
+    Some(Timestamp(secs.parse::<u64>().ok()?.checked_mul(1_000_000_000)?.checked_add(nanos)?))
 }
 
 #[cfg(test)]
@@ -154,10 +139,7 @@ mod tests {
         let now = Timestamp::from_secs(1_000_000);
         for (text, expected) in [
             ("2023-11-14T22:13:20Z", Timestamp::from_secs(1_700_000_000)),
-            (
-                "2023-11-14T23:13:20+01:00",
-                Timestamp::from_secs(1_700_000_000),
-            ),
+            ("2023-11-14T23:13:20+01:00", Timestamp::from_secs(1_700_000_000)),
             ("2023-11-14T22:13:20", Timestamp::from_secs(1_700_000_000)),
             ("2023-11-14T22:13", Timestamp::from_secs(1_699_999_980)),
             ("2023-11-14", Timestamp::from_secs(1_699_920_000)),

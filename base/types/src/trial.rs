@@ -47,16 +47,8 @@ fn step(text: &str) -> Result<Step, String> {
     )?;
     let duration = time.map(duration::parse).transpose();
     let duration = duration.map_err(|problem| format!("duration of step {share}%: {problem}"))?;
-    let (share, shadow) = if shadow.is_some() {
-        (0, share)
-    } else {
-        (share, 0)
-    };
-    Ok(Step {
-        share,
-        shadow,
-        duration,
-    })
+    let (share, shadow) = if shadow.is_some() { (0, share) } else { (share, 0) };
+    Ok(Step { share, shadow, duration })
 }
 
 /// The number of candidates for a share.
@@ -153,10 +145,7 @@ impl Trial {
     /// Whether it has no result yet.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        !matches!(
-            self.state,
-            TrialState::Passed | TrialState::RolledBack | TrialState::Replaced
-        )
+        !matches!(self.state, TrialState::Passed | TrialState::RolledBack | TrialState::Replaced)
     }
 
     /// The trial at the start of its next step.
@@ -185,17 +174,7 @@ mod tests {
             assert_eq!(steps(text).unwrap(), expected, "{text}");
         }
         let many = ["1%"; STEPS_MAX + 1].join(",");
-        for text in [
-            "5",
-            "101%",
-            "-1%",
-            "0.5%",
-            "5%:",
-            "5%:10",
-            "5%,",
-            "shadow-101%",
-            &many,
-        ] {
+        for text in ["5", "101%", "-1%", "0.5%", "5%:", "5%:10", "5%,", "shadow-101%", &many] {
             assert!(steps(text).is_err(), "{text}");
         }
     }

@@ -144,10 +144,7 @@ mod tests {
             ("docker.io/library", "web", true),
             ("not a scope", "web", true),
         ] {
-            let key = TrustedKey {
-                scope: scope.into(),
-                ..TrustedKey::default()
-            };
+            let key = TrustedKey { scope: scope.into(), ..TrustedKey::default() };
             assert_eq!(key.applies_to(image), applies, "{scope} and {image}");
         }
     }

@@ -15,9 +15,8 @@ pub const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 pub const VOLUME_NAME_BYTES_MAX: usize = 255;
 
 /// File systems whose data every node reaches.
-const NETWORK_FILE_SYSTEMS: [&str; 8] = [
-    "afs", "ceph", "cifs", "lustre", "nfs", "nfs3", "nfs4", "smb3",
-];
+const NETWORK_FILE_SYSTEMS: [&str; 8] =
+    ["afs", "ceph", "cifs", "lustre", "nfs", "nfs3", "nfs4", "smb3"];
 
 /// Separates the name of an old copy from the ID of its move.
 const OLD_COPY_INFIX: &str = ".moved-";
@@ -49,9 +48,7 @@ pub fn old_copy_name(volume: &str, id: u64) -> String {
     let start = &volume[..volume.floor_char_boundary(room)];
     // Long names with the same start must stay different.
     let cut = volume[start.len()..].bytes();
-    let id = cut.fold(id, |id, byte| {
-        id.wrapping_mul(257).wrapping_add(byte.into())
-    });
+    let id = cut.fold(id, |id, byte| id.wrapping_mul(257).wrapping_add(byte.into()));
     format!("{start}{OLD_COPY_INFIX}{id:016x}")
 }
 
@@ -124,11 +121,7 @@ impl DriverConfig {
                 false => Err(format!("{:?} is not a valid driver name", self.name)),
             };
         }
-        if let Some(unknown) = self
-            .options
-            .keys()
-            .find(|key| !KNOWN.contains(&key.as_str()))
-        {
+        if let Some(unknown) = self.options.keys().find(|key| !KNOWN.contains(&key.as_str())) {
             return Err(format!(
                 "invalid option {unknown:?} for driver local: valid options are type, o and device"
             ));
@@ -162,10 +155,7 @@ mod tests {
 
     fn config(name: &str, options: &[(&str, &str)]) -> DriverConfig {
         let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        DriverConfig {
-            name: name.to_owned(),
-            options: options.iter().map(pair).collect(),
-        }
+        DriverConfig { name: name.to_owned(), options: options.iter().map(pair).collect() }
     }
 
     #[test]
@@ -194,10 +184,7 @@ mod tests {
         assert_eq!(old_copy_name("db", 0xa1), "db.moved-00000000000000a1");
         let long = ["a", "b"].map(|end| old_copy_name(&("x".repeat(254) + end), 1));
         assert_ne!(long[0], long[1]);
-        assert!(
-            long.iter()
-                .all(|name| is_valid_volume_name(name) && is_old_copy_name(name))
-        );
+        assert!(long.iter().all(|name| is_valid_volume_name(name) && is_old_copy_name(name)));
         assert!(!is_old_copy_name("db.moved-1"));
     }
 
@@ -205,16 +192,8 @@ mod tests {
     fn only_data_of_one_node_binds_tasks() {
         for (driver, options, expected) in [
             ("", &[][..], Some(true)),
-            (
-                "local",
-                &[("type", "none"), ("o", "bind"), ("device", "/x")],
-                Some(true),
-            ),
-            (
-                "local",
-                &[("type", "ext4"), ("device", "/dev/sdb")],
-                Some(true),
-            ),
+            ("local", &[("type", "none"), ("o", "bind"), ("device", "/x")], Some(true)),
+            ("local", &[("type", "ext4"), ("device", "/dev/sdb")], Some(true)),
             ("local", &[("type", "nfs"), ("device", ":/x")], Some(false)),
             ("", &[("type", "cifs"), ("device", "//s/x")], Some(false)),
             ("", &[("type", "tmpfs"), ("device", "tmpfs")], Some(false)),
@@ -229,11 +208,7 @@ mod tests {
     fn options_of_the_local_driver_are_checked() {
         for (driver, options, expected) in [
             ("local", &[][..], ""),
-            (
-                "local",
-                &[("type", "nfs"), ("device", ":/x"), ("o", "ro")],
-                "",
-            ),
+            ("local", &[("type", "nfs"), ("device", ":/x"), ("o", "ro")], ""),
             ("local", &[("size", "1g")], "invalid option \"size\""),
             ("local", &[("type", "nfs")], "missing option \"device\""),
             ("local", &[("device", "/x")], "missing option \"type\""),

@@ -49,11 +49,7 @@ impl VolumeMove {
     /// The node with the valid copy.
     #[must_use]
     pub fn holder(&self) -> NodeId {
-        if self.phase == MovePhase::Switched {
-            self.to
-        } else {
-            self.from
-        }
+        if self.phase == MovePhase::Switched { self.to } else { self.from }
     }
 
     /// Whether a task must stop, because its volumes leave its node.

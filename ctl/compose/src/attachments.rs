@@ -37,25 +37,18 @@ pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachmen
         }
         return vec![];
     }
-    let default = || Attachment {
-        network: DEFAULT_NETWORK.to_owned(),
-        ..Attachment::default()
-    };
+    let default = || Attachment { network: DEFAULT_NETWORK.to_owned(), ..Attachment::default() };
     let attachments: Vec<Attachment> = match item {
         None => vec![],
         Some(item) if item.node.map().is_some() => {
             let entries = item.entries().into_iter();
-            entries
-                .map(|(name, item)| attachment(name, &item))
-                .collect()
+            entries.map(|(name, item)| attachment(name, &item)).collect()
         }
         Some(item) => {
             let items = item.items(false);
             let names = items.iter().filter_map(Item::text);
-            let named = names.map(|name| Attachment {
-                network: name.to_owned(),
-                ..Attachment::default()
-            });
+            let named =
+                names.map(|name| Attachment { network: name.to_owned(), ..Attachment::default() });
             named.collect()
         }
     };
@@ -66,10 +59,7 @@ pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachmen
 }
 
 fn attachment(name: &str, item: &Item) -> Attachment {
-    let mut attachment = Attachment {
-        network: name.to_owned(),
-        ..Attachment::default()
-    };
+    let mut attachment = Attachment { network: name.to_owned(), ..Attachment::default() };
     let Some(mut fields) = item.fields() else {
         return attachment;
     };
@@ -79,10 +69,7 @@ fn attachment(name: &str, item: &Item) -> Attachment {
     attachment.ips = ips.into_iter().flatten().collect();
     if item.context.input.dialect == Dialect::Compose {
         let items = fields.items("link_local_ips");
-        attachment.link_local_ips = items
-            .iter()
-            .filter_map(|item| item.parse(address))
-            .collect();
+        attachment.link_local_ips = items.iter().filter_map(|item| item.parse(address)).collect();
     }
     attachment.mac_address = fields.text("mac_address");
     attachment.driver_options = fields.labels("driver_opts");
@@ -104,35 +91,21 @@ pub(crate) struct ContentUse {
 
 /// The entries of `secrets` or `configs`.
 pub(crate) fn contents(fields: &mut Fields, key: &'static str) -> Vec<ContentUse> {
-    let items = fields
-        .get(key)
-        .map_or_else(Vec::new, |item| item.items(false));
+    let items = fields.get(key).map_or_else(Vec::new, |item| item.items(false));
     items.iter().filter_map(content).collect()
 }
 
 fn content(item: &Item) -> Option<ContentUse> {
-    let file = |name: String| FileTarget {
-        name,
-        uid: "0".to_owned(),
-        gid: "0".to_owned(),
-        mode: 0o444,
-    };
+    let file =
+        |name: String| FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: 0o444 };
     if item.node.map().is_none() {
         let source = item.text()?.to_owned();
-        return Some(ContentUse {
-            file: file(source.clone()),
-            source,
-            has_owner: false,
-        });
+        return Some(ContentUse { file: file(source.clone()), source, has_owner: false });
     }
     let mut fields = item.fields()?;
     let source = fields.required("source")?.text()?.to_owned();
     let target = fields.text("target");
-    let mut file = file(if target.is_empty() {
-        source.clone()
-    } else {
-        target
-    });
+    let mut file = file(if target.is_empty() { source.clone() } else { target });
     let owner = ["uid", "gid"].map(|key| fields.number::<u32>(key));
     let mode = fields.get("mode").and_then(|item| mode(&item));
     fields.finish();

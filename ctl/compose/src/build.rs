@@ -15,17 +15,11 @@ const LISTS: [(&str, &str); 6] = [
     ("no_cache_filter", "no-cache-filter"),
 ];
 /// The same for texts.
-const TEXTS: [(&str, &str); 3] = [
-    ("target", "target"),
-    ("network", "network"),
-    ("shm_size", "shm-size"),
-];
+const TEXTS: [(&str, &str); 3] =
+    [("target", "target"), ("network", "network"), ("shm_size", "shm-size")];
 /// The same for switches.
-const SWITCHES: [(&str, &str); 3] = [
-    ("no_cache", "--no-cache"),
-    ("pull", "--pull"),
-    ("privileged", "--allow=security.insecure"),
-];
+const SWITCHES: [(&str, &str); 3] =
+    [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")];
 
 /// How the image of a service is built.
 #[derive(Clone, Debug, Default)]
@@ -44,10 +38,7 @@ pub struct Build {
 /// Reads the section, which can be only the context.
 pub(crate) fn build(item: &Item) -> Option<Build> {
     if let Some(context) = item.node.text() {
-        return Some(Build {
-            context: place(item, context),
-            ..Build::default()
-        });
+        return Some(Build { context: place(item, context), ..Build::default() });
     }
     let mut fields = item.fields()?;
     let context = match fields.get("context") {
@@ -62,23 +53,14 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
             file.error("it cannot be combined with \"dockerfile_inline\"");
         }
         let start = if is_url(&context) { "" } else { &context };
-        flags.push(format!(
-            "--file={}",
-            Path::new(start).join(file.text()?).display()
-        ));
+        flags.push(format!("--file={}", Path::new(start).join(file.text()?).display()));
     }
     for key in ["provenance", "sbom"] {
         fields.ignored(key, &[], "builds create no attestations");
     }
     let secrets = attachments::contents(&mut fields, "secrets");
     fields.finish();
-    Some(Build {
-        context,
-        flags,
-        dockerfile: dockerfile.map(str::to_owned),
-        services,
-        secrets,
-    })
+    Some(Build { context, flags, dockerfile: dockerfile.map(str::to_owned), services, secrets })
 }
 
 /// `services` receives the contexts that are images of other services.
@@ -86,10 +68,7 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
     let mut flags = Vec::new();
     let mut add = |flag: &str, value: String| flags.push(format!("--{flag}={value}"));
     for (key, flag) in LISTS {
-        fields
-            .texts(key)
-            .into_iter()
-            .for_each(|value| add(flag, value));
+        fields.texts(key).into_iter().for_each(|value| add(flag, value));
     }
     for (key, flag) in TEXTS {
         if let Some(value) = fields.get(key).and_then(|item| item.text()) {
@@ -125,24 +104,12 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
             }
         }
     }
-    for (name, item) in fields
-        .get("ulimits")
-        .map_or_else(Vec::new, |it| it.entries())
-    {
-        let limit = |key| {
-            item.node
-                .text()
-                .or_else(|| item.node.get(key)?.text())
-                .unwrap_or_default()
-        };
-        add(
-            "ulimit",
-            format!("{name}={}:{}", limit("soft"), limit("hard")),
-        );
+    for (name, item) in fields.get("ulimits").map_or_else(Vec::new, |it| it.entries()) {
+        let limit =
+            |key| item.node.text().or_else(|| item.node.get(key)?.text()).unwrap_or_default();
+        add("ulimit", format!("{name}={}:{}", limit("soft"), limit("hard")));
     }
-    let set = SWITCHES
-        .into_iter()
-        .filter(|(key, _)| fields.flag(key) == Some(true));
+    let set = SWITCHES.into_iter().filter(|(key, _)| fields.flag(key) == Some(true));
     flags.extend(set.map(|(_, flag)| flag.to_owned()));
     flags
 }
@@ -155,10 +122,6 @@ fn is_url(text: &str) -> bool {
 fn place(item: &Item, text: &str) -> String {
     match is_url(text) {
         true => text.to_owned(),
-        false => item
-            .context
-            .resolve(&item.node.position.file, text)
-            .display()
-            .to_string(),
+        false => item.context.resolve(&item.node.position.file, text).display().to_string(),
     }
 }

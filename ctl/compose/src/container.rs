@@ -51,8 +51,7 @@ pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
         // Compose files have no key for it.
         stop_delay: None,
     };
-    spec.capability_drop
-        .retain(|dropped| !spec.capability_add.contains(dropped));
+    spec.capability_drop.retain(|dropped| !spec.capability_add.contains(dropped));
     spec
 }
 
@@ -60,10 +59,7 @@ fn each_valid<T: Value<Err: Display>>(
     fields: &mut Fields,
     key: &'static str,
 ) -> impl Iterator<Item = Text<T>> {
-    fields
-        .items(key)
-        .into_iter()
-        .filter_map(|item| item.valid())
+    fields.items(key).into_iter().filter_map(|item| item.valid())
 }
 
 /// Splits a text like a shell, and returns a list as it is. `None` if there is no value.
@@ -73,13 +69,7 @@ fn command(fields: &mut Fields, key: &'static str) -> Option<Vec<String>> {
         return item.parse(syntax::words::words);
     }
     let items = item.items(false);
-    Some(
-        items
-            .iter()
-            .filter_map(Item::text)
-            .map(str::to_owned)
-            .collect(),
-    )
+    Some(items.iter().filter_map(Item::text).map(str::to_owned).collect())
 }
 
 /// An empty entrypoint removes that of the image, which is an empty program in a spec.
@@ -96,11 +86,8 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
         Some(text) => vec!["CMD-SHELL".to_owned(), text.to_owned()],
         None => {
             let items = item.items(false);
-            let words: Vec<String> = items
-                .iter()
-                .filter_map(Item::text)
-                .map(str::to_owned)
-                .collect();
+            let words: Vec<String> =
+                items.iter().filter_map(Item::text).map(str::to_owned).collect();
             let kind = words.first().map(String::as_str);
             if !matches!(kind, None | Some("NONE" | "CMD" | "CMD-SHELL")) {
                 item.error("the list must start with CMD, CMD-SHELL or NONE");
@@ -171,14 +158,11 @@ pub(crate) fn gpus(item: &Item) -> Vec<Device> {
         (true, "" | "-1") => "all".to_owned(),
         (true, count) => count.to_owned(),
     };
-    item.check(&request, syntax::device::gpus(&request))
-        .unwrap_or_default()
+    item.check(&request, syntax::device::gpus(&request)).unwrap_or_default()
 }
 
 fn ulimits(fields: &mut Fields) -> Vec<Ulimit> {
-    let entries = fields
-        .get("ulimits")
-        .map_or_else(Vec::new, |item| item.entries());
+    let entries = fields.get("ulimits").map_or_else(Vec::new, |item| item.entries());
     let limits = entries.into_iter().filter_map(|(name, item)| {
         let (soft, hard) = match item.node.map() {
             None => {
@@ -214,10 +198,7 @@ fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
     };
     if item.node.map().is_none() {
         let items = item.items(false);
-        return items
-            .iter()
-            .filter_map(|item| item.parse(syntax::host::host))
-            .collect();
+        return items.iter().filter_map(|item| item.parse(syntax::host::host)).collect();
     }
     let entries = item.entries().into_iter();
     let hosts = entries.flat_map(|(name, item)| {

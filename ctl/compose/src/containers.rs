@@ -52,10 +52,7 @@ impl Project {
     pub fn local_networks(&self) -> Vec<(NetworkSpec, bool)> {
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
         let is_used = |key: &str| attachments().any(|it| it.network == key);
-        let is_defined = self
-            .networks
-            .iter()
-            .any(|network| network.key == DEFAULT_NETWORK);
+        let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
         let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| {
             let spec = NetworkSpec {
                 name: self.full_name(DEFAULT_NETWORK),
@@ -69,16 +66,11 @@ impl Project {
         let used = used.map(|network| {
             let name = self.name_in(&self.networks, &network.key);
             let Some(given) = &network.spec else {
-                let spec = NetworkSpec {
-                    name,
-                    ..NetworkSpec::default()
-                };
+                let spec = NetworkSpec { name, ..NetworkSpec::default() };
                 return (spec, true);
             };
             // An overlay on a single node is a bridge.
-            let driver = given
-                .driver
-                .filter(|driver| *driver != NetworkDriver::Overlay);
+            let driver = given.driver.filter(|driver| *driver != NetworkDriver::Overlay);
             let spec = NetworkSpec {
                 name,
                 labels: self.network_labels(&network.key, &given.spec.labels),
@@ -102,8 +94,7 @@ impl Project {
         let external = self.volumes.iter().filter(|volume| volume.spec.is_none());
         let external: Vec<String> = external.map(name).collect();
         let used = self.volumes.iter().filter(|volume| is_used(&volume.key));
-        used.map(|volume| (name(volume), external.contains(&name(volume))))
-            .collect()
+        used.map(|volume| (name(volume), external.contains(&name(volume)))).collect()
     }
 
     /// A container of a service. Numbers start at 1.
@@ -121,11 +112,7 @@ impl Project {
         self.complete_volumes(container, |own| self.project_labels(own));
         for mount in &mut container.mounts {
             if mount.kind == MountKind::Volume && mount.source.is_empty() {
-                mount
-                    .volume
-                    .driver_config
-                    .name
-                    .clone_from(&local.volume_driver);
+                mount.volume.driver_config.name.clone_from(&local.volume_driver);
             }
         }
         container.labels = self.project_labels(&container.labels);
@@ -172,14 +159,10 @@ impl Project {
         let labels = [
             (FILES_LABEL, files.collect::<Vec<_>>().join(",")),
             (DIRECTORY_LABEL, self.directory.display().to_string()),
-            (
-                DEPENDENCIES_LABEL,
-                dependencies.collect::<Vec<_>>().join(","),
-            ),
+            (DEPENDENCIES_LABEL, dependencies.collect::<Vec<_>>().join(",")),
         ];
         let spec = &mut Arc::make_mut(&mut container.spec.task).container;
-        spec.labels
-            .extend(labels.map(|(label, value)| (label.to_owned(), value)));
+        spec.labels.extend(labels.map(|(label, value)| (label.to_owned(), value)));
         for volume in self.volumes.iter().filter(|volume| volume.spec.is_some()) {
             let name = self.name_in(&self.volumes, &volume.key);
             for mount in spec.mounts.iter_mut().filter(|mount| mount.source == name) {
@@ -196,10 +179,7 @@ impl Project {
         let spec = &mut Arc::make_mut(&mut container.spec.task).container;
         spec.mounts.retain(|other| other.target != mount.target);
         let is_defined = self.volumes.iter().any(|volume| volume.key == mount.source);
-        let mut added = ContainerSpec {
-            mounts: vec![mount],
-            ..ContainerSpec::default()
-        };
+        let mut added = ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() };
         if is_defined {
             self.complete_volumes(&mut added, |own| self.project_labels(own));
         }
@@ -264,10 +244,8 @@ impl Project {
     fn contents(&self, service: &Service) -> (Vec<Mount>, Vec<ContainerFile>) {
         let mut mounts = vec![];
         let mut files = vec![];
-        let directories = [
-            (&service.secrets, &self.secrets, SECRETS_DIR),
-            (&service.configs, &self.configs, ""),
-        ];
+        let directories =
+            [(&service.secrets, &self.secrets, SECRETS_DIR), (&service.configs, &self.configs, "")];
         for (uses, objects, directory) in directories {
             for content in uses {
                 let path = match content.file.name.as_str() {

@@ -51,8 +51,7 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn set_project_name(&mut self, name: &str) {
-        self.variables
-            .insert(PROJECT_NAME.to_owned(), name.to_owned());
+        self.variables.insert(PROJECT_NAME.to_owned(), name.to_owned());
     }
 
     /// The value of a variable of the user, or of `.env`.
@@ -75,9 +74,7 @@ impl<'a> Context<'a> {
     /// An absolute path. A relative one starts at the directory of its file, and `~` is the home directory of
     /// the user.
     pub(crate) fn resolve(&self, file: &File, path: &str) -> PathBuf {
-        let home = path
-            .strip_prefix('~')
-            .filter(|rest| rest.is_empty() || rest.starts_with('/'));
+        let home = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
         let home = home.and_then(|rest| Some(self.source.variable("HOME")? + rest));
         plain(&file.directory.join(home.as_deref().unwrap_or(path)))
     }
@@ -91,9 +88,7 @@ impl<'a> Context<'a> {
     pub(crate) fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         let bytes = self.source.read(path, bytes_max + 1)?;
         match bytes.len() > bytes_max {
-            true => Err(io::Error::other(format!(
-                "it has more than {bytes_max} bytes"
-            ))),
+            true => Err(io::Error::other(format!("it has more than {bytes_max} bytes"))),
             false => Ok(bytes),
         }
     }
@@ -183,15 +178,8 @@ impl<'a> Context<'a> {
 
     /// Reports an error about a whole file.
     pub(crate) fn file_error(&self, name: &str, message: impl Display) {
-        let file = File {
-            name: name.to_owned(),
-            directory: PathBuf::new(),
-        };
-        let position = Position {
-            file: Arc::new(file),
-            line: 0,
-            column: 0,
-        };
+        let file = File { name: name.to_owned(), directory: PathBuf::new() };
+        let position = Position { file: Arc::new(file), line: 0, column: 0 };
         self.problems.error(&position, "", message);
     }
 }

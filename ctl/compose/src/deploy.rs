@@ -33,13 +33,9 @@ pub(crate) fn deploy(
         if let (Some(update), true) = (&update, spec.mode.is_job()) {
             update.error("a job has no updates: every change starts it again");
         }
-        spec.update_config = update
-            .and_then(|item| update_config(&item))
-            .unwrap_or_default();
+        spec.update_config = update.and_then(|item| update_config(&item)).unwrap_or_default();
         let rollback = deploy.get("rollback_config");
-        spec.rollback_config = rollback
-            .and_then(|item| update_config(&item))
-            .unwrap_or_default();
+        spec.rollback_config = rollback.and_then(|item| update_config(&item)).unwrap_or_default();
         let (resources, devices) = limits::of_deploy(&mut deploy);
         task.resources = resources;
         task.container.devices.extend(devices);
@@ -50,14 +46,10 @@ pub(crate) fn deploy(
         let has_condition = section.is_some_and(|node| node.get("condition").is_some());
         local = local.filter(|_| has_condition || restart.is_none());
         let placement = deploy.get("placement");
-        task.placement = placement
-            .and_then(|item| placement_of(&item))
-            .unwrap_or_default();
+        task.placement = placement.and_then(|item| placement_of(&item)).unwrap_or_default();
         deploy.finish();
     } else {
-        spec.mode = ServiceMode::Replicated {
-            replicas: scale.unwrap_or(1),
-        };
+        spec.mode = ServiceMode::Replicated { replicas: scale.unwrap_or(1) };
     }
     limits::of_container(fields, &mut task.resources);
     let platform = fields.get("platform");
@@ -65,17 +57,13 @@ pub(crate) fn deploy(
     if let Some(item) = platform.filter(|item| item.node.text() != Some("")) {
         select_platform(&item, &mut task.placement);
     }
-    task.restart_policy = policy
-        .or_else(|| restart.as_ref().map(cluster_policy))
-        .unwrap_or_default();
+    task.restart_policy =
+        policy.or_else(|| restart.as_ref().map(cluster_policy)).unwrap_or_default();
     local.or(restart).unwrap_or_default()
 }
 
 fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
-    let mode = deploy.choice(
-        "mode",
-        &["replicated", "global", "replicated-job", "global-job"],
-    );
+    let mode = deploy.choice("mode", &["replicated", "global", "replicated-job", "global-job"]);
     let replicas = deploy.number::<u64>("replicas");
     if let (Some(replicas), Some(scale)) = (replicas, scale)
         && replicas != scale
@@ -86,10 +74,9 @@ fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
     let given = replicas.or(scale);
     let count = given.unwrap_or(1);
     match mode {
-        Some("replicated-job") => ServiceMode::ReplicatedJob {
-            max_concurrent: count,
-            total_completions: count,
-        },
+        Some("replicated-job") => {
+            ServiceMode::ReplicatedJob { max_concurrent: count, total_completions: count }
+        }
         Some(global @ ("global" | "global-job")) => {
             if given.is_some() {
                 let message =
@@ -143,14 +130,7 @@ fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> 
     // Docker Compose also takes the values of `restart`.
     let conditions: &[&str] = match item.context.input.dialect {
         Dialect::Stack => &["any", "on-failure", "none"],
-        Dialect::Compose => &[
-            "any",
-            "on-failure",
-            "none",
-            "always",
-            "unless-stopped",
-            "no",
-        ],
+        Dialect::Compose => &["any", "on-failure", "none", "always", "unless-stopped", "no"],
     };
     let condition = fields.choice("condition", conditions);
     let policy = RestartPolicy {
@@ -228,10 +208,7 @@ fn placement_of(item: &Item) -> Option<Placement> {
 /// Selects nodes with constraints, because managers replace the platforms of a placement by those of the
 /// image.
 fn select_platform(item: &Item, placement: &mut Placement) {
-    let Some(Platform {
-        os, architecture, ..
-    }) = item.parse(platform)
-    else {
+    let Some(Platform { os, architecture, .. }) = item.parse(platform) else {
         return;
     };
     let own = Platform::current();

@@ -124,10 +124,7 @@ const DEPLOY: Form = Object(&[
     ("mode", TEXT),
     ("replicas", SKIPPED),
     ("labels", PAIRS),
-    (
-        "resources",
-        Always(&Object(&[("limits", AMOUNTS), ("reservations", AMOUNTS)])),
-    ),
+    ("resources", Always(&Object(&[("limits", AMOUNTS), ("reservations", AMOUNTS)]))),
     ("restart_policy", RESTART_POLICY),
     ("placement", Always(&Object(&[("constraints", TEXTS)]))),
 ]);
@@ -179,10 +176,7 @@ const VOLUME: Form = Object(&[
     ("read_only", FLAG),
     ("consistency", TEXT),
     ("bind", BIND),
-    (
-        "volume",
-        Object(&[("labels", PAIRS), ("nocopy", FLAG), ("subpath", TEXT)]),
-    ),
+    ("volume", Object(&[("labels", PAIRS), ("nocopy", FLAG), ("subpath", TEXT)])),
     ("tmpfs", Object(&[("size", BYTES)])),
 ]);
 
@@ -205,20 +199,15 @@ impl Project {
         let mut tree = plain(self.tree.get("services")?.get(&service.name)?);
         let container = &service.spec.task.container;
         let hosts = container.hosts.iter();
-        let mut hosts: Vec<_> = hosts
-            .map(|host| format!("{}={}", host.name, host.address))
-            .collect();
+        let mut hosts: Vec<_> =
+            hosts.map(|host| format!("{}={}", host.name, host.address)).collect();
         hosts.sort();
         tree["extra_hosts"] = json!(hosts);
         tree["environment"] = json!(container.env);
         tree["volumes_from"] = json!(spec.volumes_from);
         let local = &service.local;
         for (key, owner, mode) in [
-            (
-                "network_mode",
-                &local.network_of,
-                spec.network_mode.to_string(),
-            ),
+            ("network_mode", &local.network_of, spec.network_mode.to_string()),
             ("pid", &local.pid_of, spec.pid_mode.to_string()),
             ("ipc", &local.ipc_of, spec.ipc_mode.to_string()),
         ] {
@@ -316,10 +305,9 @@ fn plain(node: &Node) -> Value {
         node::Value::Null => Value::Null,
         node::Value::Text(text) => json!(text),
         node::Value::List(items) => items.iter().map(plain).collect(),
-        node::Value::Map(map) => map
-            .iter()
-            .map(|(key, node)| (key.as_str(), plain(node)))
-            .collect(),
+        node::Value::Map(map) => {
+            map.iter().map(|(key, node)| (key.as_str(), plain(node))).collect()
+        }
     }
 }
 
@@ -385,10 +373,7 @@ fn device(value: &Value) -> Option<Value> {
     };
     let mut parts = text.split(':');
     let source = parts.next()?;
-    let (target, permissions) = (
-        parts.next().unwrap_or(source),
-        parts.next().unwrap_or("rwm"),
-    );
+    let (target, permissions) = (parts.next().unwrap_or(source), parts.next().unwrap_or("rwm"));
     Some(json!({"source": source, "target": target, "permissions": permissions}))
 }
 

@@ -58,9 +58,7 @@ pub(crate) fn parse(
         } else {
             let known = |name: &str| {
                 let of = |values: &Values| values.get(name).cloned().flatten();
-                lookup(name)
-                    .or_else(|| of(&variables))
-                    .or_else(|| of(earlier))
+                lookup(name).or_else(|| of(&variables)).or_else(|| of(earlier))
             };
             interpolate(&value, &known, &mut |_| {}).map_err(located)?
         };

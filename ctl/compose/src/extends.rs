@@ -27,11 +27,7 @@ type Scope<'s> = Vec<&'s Map>;
 
 impl<'a> Extends<'a> {
     pub(crate) fn new(context: &'a Context<'a>, variables: &'a Variables) -> Self {
-        Self {
-            context,
-            variables,
-            others: RefCell::default(),
-        }
+        Self { context, variables, others: RefCell::default() }
     }
 
     /// Completes the services of a document. `None` if one extends something that does not exist.
@@ -42,13 +38,10 @@ impl<'a> Extends<'a> {
         let Some(Value::Map(services)) = map.get("services").map(|node| &node.value) else {
             return Some(());
         };
-        let scope: Scope = [
-            Some(services),
-            earlier.and_then(|it| it.get("services")?.map()),
-        ]
-        .into_iter()
-        .flatten()
-        .collect();
+        let scope: Scope = [Some(services), earlier.and_then(|it| it.get("services")?.map())]
+            .into_iter()
+            .flatten()
+            .collect();
         let mut complete = vec![];
         for (name, service) in services {
             if service.get("extends").is_some() {
@@ -87,10 +80,7 @@ impl<'a> Extends<'a> {
         let step = (position.to_string(), name.to_owned());
         if trail.contains(&step) || trail.len() >= CHAIN_MAX {
             let names: Vec<&str> = trail.iter().map(|(_, name)| name.as_str()).collect();
-            item.error(format_args!(
-                "services extend each other: {}",
-                names.join(", ")
-            ));
+            item.error(format_args!("services extend each other: {}", names.join(", ")));
             return None;
         }
         trail.push(step);
@@ -110,9 +100,7 @@ impl<'a> Extends<'a> {
             Some(other) => self.find(&base, &other.as_deref()?.iter().rev().collect(), trail),
         };
         let Some(found) = found else {
-            item.error(format_args!(
-                "service {base:?} does not exist or is invalid"
-            ));
+            item.error(format_args!("service {base:?} does not exist or is invalid"));
             return None;
         };
         if let Err(problem) = self.context.budget.spend(found.count()) {

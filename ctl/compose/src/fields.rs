@@ -51,11 +51,7 @@ impl<'a> Item<'a> {
 
     pub(crate) fn child(&self, name: impl Display, node: &'a Node) -> Item<'a> {
         let separator = if self.path.is_empty() { "" } else { "." };
-        Item {
-            node,
-            path: format!("{}{separator}{name}", self.path),
-            context: self.context,
-        }
+        Item { node, path: format!("{}{separator}{name}", self.path), context: self.context }
     }
 
     /// The text, number or boolean as written.
@@ -120,9 +116,7 @@ impl<'a> Item<'a> {
             return vec![];
         };
         let entries = map.iter();
-        entries
-            .map(|(key, node)| (key.as_str(), self.child(key, node)))
-            .collect()
+        entries.map(|(key, node)| (key.as_str(), self.child(key, node))).collect()
     }
 
     /// The values of a map whose keys are known. A key without a value has an empty map.
@@ -135,11 +129,7 @@ impl<'a> Item<'a> {
                 return None;
             }
         };
-        Some(Fields {
-            item: self.clone(),
-            map,
-            known: vec![],
-        })
+        Some(Fields { item: self.clone(), map, known: vec![] })
     }
 
     /// Key-value pairs as a map or as a list of `KEY=VALUE`. `None` for keys without a value.
@@ -154,9 +144,7 @@ impl<'a> Item<'a> {
             _ => item.text().map(|text| Some(text.to_owned())),
         };
         let entries = self.entries().into_iter();
-        entries
-            .filter_map(|(key, item)| Some((key.to_owned(), value(&item)?)))
-            .collect()
+        entries.filter_map(|(key, item)| Some((key.to_owned(), value(&item)?))).collect()
     }
 }
 
@@ -242,9 +230,7 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn text(&mut self, key: &'static str) -> String {
         let item = self.get(key);
-        item.and_then(|item| item.text())
-            .unwrap_or_default()
-            .to_owned()
+        item.and_then(|item| item.text()).unwrap_or_default().to_owned()
     }
 
     pub(crate) fn parse<T, E: Display>(
@@ -256,9 +242,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn number<T: FromStr>(&mut self, key: &'static str) -> Option<T> {
-        self.parse(key, |text| {
-            text.parse().map_err(|_| "it must be a whole number")
-        })
+        self.parse(key, |text| text.parse().map_err(|_| "it must be a whole number"))
     }
 
     pub(crate) fn bytes(&mut self, key: &'static str) -> Option<u64> {
@@ -270,9 +254,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(crate) fn valid<T: Parsed<Err: Display>>(&mut self, key: &'static str) -> Text<T> {
-        self.get(key)
-            .and_then(|item| item.valid())
-            .unwrap_or_default()
+        self.get(key).and_then(|item| item.valid()).unwrap_or_default()
     }
 
     pub(crate) fn flag(&mut self, key: &'static str) -> Option<bool> {
@@ -308,9 +290,7 @@ impl<'a> Fields<'a> {
     pub(crate) fn labels(&mut self, key: &'static str) -> BTreeMap<String, String> {
         let pairs = self.get(key).map_or_else(Vec::new, |item| item.pairs());
         let pairs = pairs.into_iter();
-        pairs
-            .map(|(key, value)| (key, value.unwrap_or_default()))
-            .collect()
+        pairs.map(|(key, value)| (key, value.unwrap_or_default())).collect()
     }
 
     /// Reports all keys that were not accessed.

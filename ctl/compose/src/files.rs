@@ -14,12 +14,8 @@ use crate::source::{Dialect, Input};
 use crate::yaml;
 
 /// Names of the file that describes the application of a directory, the preferred one first.
-const NAMES: [&str; 4] = [
-    "compose.yaml",
-    "compose.yml",
-    "docker-compose.yml",
-    "docker-compose.yaml",
-];
+const NAMES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Names of the file that changes it on one machine, whatever its own name is.
 const OVERRIDE_NAMES: [&str; 4] = [
@@ -65,11 +61,8 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
         "-" => PathBuf::from("-"),
         name => input.directory.join(name),
     };
-    let paths = if names.is_empty() {
-        search(context, &start)?
-    } else {
-        names.iter().map(path).collect()
-    };
+    let paths =
+        if names.is_empty() { search(context, &start)? } else { names.iter().map(path).collect() };
     let first = paths.first().filter(|path| path.as_os_str() != "-");
     let directory = first.and_then(|first| first.parent());
     let directory = directory.filter(|_| input.project_directory.is_none());
@@ -155,11 +148,7 @@ pub(crate) fn parse(
     let mut is_complete = true;
     for path in paths {
         // As short as the user would write it.
-        let name = path
-            .strip_prefix(working)
-            .unwrap_or(path)
-            .display()
-            .to_string();
+        let name = path.strip_prefix(working).unwrap_or(path).display().to_string();
         let text = match context.read_text(path) {
             Ok(text) => text,
             Err(error) => {
@@ -173,9 +162,8 @@ pub(crate) fn parse(
         let documents = yaml::documents(&text, &file, &context.budget, &context.problems);
         is_complete &= documents.is_some();
         let documents = documents.unwrap_or_default().into_iter();
-        let documents: Vec<Node> = documents
-            .filter(|document| !matches!(document.value, Value::Null))
-            .collect();
+        let documents: Vec<Node> =
+            documents.filter(|document| !matches!(document.value, Value::Null)).collect();
         if documents.is_empty() && is_complete {
             context.file_error(&file.name, "the file is empty: it must contain services");
             is_complete = false;
@@ -188,16 +176,10 @@ pub(crate) fn parse(
 impl Documents {
     /// The name of the project in the last file that has one.
     pub(crate) fn name(&self, context: &Context) -> Option<String> {
-        let mut names = self
-            .nodes
-            .iter()
-            .rev()
-            .filter_map(|node| node.get("name")?.text());
+        let mut names = self.nodes.iter().rev().filter_map(|node| node.get("name")?.text());
         let value = |name: &str| context.variable(name);
         // An error is reported when all variables are replaced.
-        names
-            .next()
-            .and_then(|name| interpolate(name, &value, &mut |_| {}).ok())
+        names.next().and_then(|name| interpolate(name, &value, &mut |_| {}).ok())
     }
 
     /// The services of each document, with their variables replaced.
@@ -262,11 +244,7 @@ fn replace(
     node: &mut Node,
     path: &mut Vec<String>,
 ) {
-    let Node {
-        position,
-        value: content,
-        ..
-    } = node;
+    let Node { position, value: content, .. } = node;
     match content {
         Value::Text(text) if text.contains('$') => {
             let mut missing = |name: &str| {
@@ -314,11 +292,7 @@ fn include(
     let Some(list) = map.shift_remove("include") else {
         return Some(());
     };
-    let item = Item {
-        node: &list,
-        path: "include".to_owned(),
-        context,
-    };
+    let item = Item { node: &list, path: "include".to_owned(), context };
     for item in item.items(true) {
         let included = included(&item, variables, trail)?;
         let Value::Map(sections) = included.value else {
@@ -377,9 +351,7 @@ fn included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -> Opt
         return None;
     }
     if trail.len() > INCLUDES_MAX {
-        item.error(format_args!(
-            "files are included deeper than {INCLUDES_MAX} levels"
-        ));
+        item.error(format_args!("files are included deeper than {INCLUDES_MAX} levels"));
         return None;
     }
     let documents = parse(context, &paths, directory)?;

@@ -12,12 +12,8 @@ pub(crate) fn interpolate(
     value: &dyn Fn(&str) -> Option<String>,
     missing: &mut dyn FnMut(&str),
 ) -> Result<String, String> {
-    let mut template = Template {
-        rest: text,
-        value,
-        missing,
-        output: String::with_capacity(text.len()),
-    };
+    let mut template =
+        Template { rest: text, value, missing, output: String::with_capacity(text.len()) };
     template.expand(true, 0)?;
     Ok(template.output)
 }
@@ -34,9 +30,7 @@ impl<'t> Template<'t> {
     /// receives the text if `is_used`.
     fn expand(&mut self, is_used: bool, depth: usize) -> Result<(), String> {
         if depth > DEPTH_MAX {
-            return Err(format!(
-                "defaults are nested deeper than {DEPTH_MAX} levels"
-            ));
+            return Err(format!("defaults are nested deeper than {DEPTH_MAX} levels"));
         }
         // Braces within a default, such as those of a Go template.
         let mut open = 0_usize;
@@ -113,9 +107,7 @@ impl<'t> Template<'t> {
                 }
                 self.push(&value.unwrap_or_default(), is_used)
             }
-            _ => Err(format!(
-                "expected \"}}\", \":-\", \":?\" or \":+\" after ${{{name}"
-            )),
+            _ => Err(format!("expected \"}}\", \":-\", \":?\" or \":+\" after ${{{name}")),
         }
     }
 
@@ -147,9 +139,7 @@ impl<'t> Template<'t> {
         }
         self.output.push_str(text);
         match self.output.len() > BYTES_MAX {
-            true => Err(format!(
-                "the value with its variables has more than {BYTES_MAX} bytes"
-            )),
+            true => Err(format!("the value with its variables has more than {BYTES_MAX} bytes")),
             false => Ok(()),
         }
     }

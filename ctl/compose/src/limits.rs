@@ -76,31 +76,12 @@ pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirem
     let pids = fields.parse("pids_limit", limit);
     let limits = &mut resources.limits;
     let reserved = &mut resources.reservations.memory_bytes;
-    same(
-        fields,
-        "cpus",
-        "limits.cpus",
-        &mut limits.nano_cpus,
-        cpus.or(quota),
-    );
-    same(
-        fields,
-        "mem_limit",
-        "limits.memory",
-        &mut limits.memory_bytes,
-        memory,
-    );
+    same(fields, "cpus", "limits.cpus", &mut limits.nano_cpus, cpus.or(quota));
+    same(fields, "mem_limit", "limits.memory", &mut limits.memory_bytes, memory);
     same(fields, "pids_limit", "limits.pids", &mut limits.pids, pids);
-    same(
-        fields,
-        "mem_reservation",
-        "reservations.memory",
-        reserved,
-        reservation,
-    );
-    resources.swap_bytes = fields
-        .get("memswap_limit")
-        .and_then(|item| swap(&item, limits.memory_bytes));
+    same(fields, "mem_reservation", "reservations.memory", reserved, reservation);
+    resources.swap_bytes =
+        fields.get("memswap_limit").and_then(|item| swap(&item, limits.memory_bytes));
     resources.memory_swappiness = fields.number("mem_swappiness");
     resources.cpu.shares = fields.number("cpu_shares").unwrap_or_default();
     resources.cpu.cpuset_cpus = fields.text("cpuset");
@@ -130,10 +111,7 @@ fn of_block_devices(mut block_io: Fields, resources: &mut ResourceRequirements) 
             };
             let rate = rate.unwrap_or_default();
             device.finish();
-            resources
-                .block_io
-                .limits
-                .push(BlockIoLimit { path, kind, rate });
+            resources.block_io.limits.push(BlockIoLimit { path, kind, rate });
         }
     }
     block_io.finish();
@@ -162,9 +140,7 @@ fn swap(item: &Item, memory_bytes: u64) -> Option<i64> {
         return Some(-1);
     }
     let total = item.parse(types::size::bytes)?;
-    let swap = total
-        .checked_sub(memory_bytes)
-        .and_then(|swap| i64::try_from(swap).ok());
+    let swap = total.checked_sub(memory_bytes).and_then(|swap| i64::try_from(swap).ok());
     match (total, memory_bytes) {
         (0, _) => None,
         (_, 0) => {

@@ -52,9 +52,7 @@ impl Local {
 
 pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     let exposed = fields.items("expose");
-    let exposed = exposed
-        .iter()
-        .filter_map(|item| item.parse(syntax::port::exposed));
+    let exposed = exposed.iter().filter_map(|item| item.parse(syntax::port::exposed));
     let exposed_ports = exposed.flatten().collect();
     let (network_mode, network_of) = shared(fields, "network_mode");
     if fields.item.context.input.dialect == Dialect::Stack {
@@ -63,9 +61,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     let (pid_mode, pid_of) = shared::<PidMode>(fields, "pid");
     let (ipc_mode, ipc_of) = shared(fields, "ipc");
     let (ports, port_ranges) = ports::of_node(fields);
-    let driver = fields
-        .requested("volume_driver")
-        .and_then(|item| item.text());
+    let driver = fields.requested("volume_driver").and_then(|item| item.text());
     let spec = LocalSpec {
         task: Arc::default(),
         network_mode,
@@ -84,9 +80,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         uts_mode: fields.parse("uts", str::parse).unwrap_or_default(),
         volumes_from: fields.texts("volumes_from"),
         userns_mode: userns_mode(fields),
-        cgroupns_mode: fields
-            .parse("cgroup", HostMode::of_cgroups)
-            .unwrap_or_default(),
+        cgroupns_mode: fields.parse("cgroup", HostMode::of_cgroups).unwrap_or_default(),
         links: fields.texts("links"),
         cgroup_parent: fields.text("cgroup_parent"),
         storage_bytes: storage_bytes(fields),
@@ -109,10 +103,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         pid_of,
         ipc_of,
         external_links: fields.texts("external_links"),
-        volume_driver: driver
-            .filter(|name| *name != "local")
-            .unwrap_or_default()
-            .to_owned(),
+        volume_driver: driver.filter(|name| *name != "local").unwrap_or_default().to_owned(),
     }
 }
 
@@ -120,10 +111,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
 /// the service is on its networks.
 fn of_stack(network_mode: NetworkMode) -> Local {
     let mut local = Local::default();
-    if matches!(
-        network_mode,
-        NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None
-    ) {
+    if matches!(network_mode, NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None) {
         local.spec.network_mode = network_mode;
     }
     local

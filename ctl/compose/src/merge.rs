@@ -28,9 +28,7 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
         | Rule::Devices
         | Rule::Sources => (base, over),
     };
-    let Node {
-        position, value, ..
-    } = over;
+    let Node { position, value, .. } = over;
     let value = match (base.value, value) {
         // A key without a value changes nothing.
         (earlier, Value::Null) => earlier,
@@ -43,11 +41,7 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
         (_, later) => later,
     };
     let tag = Tag::Merge;
-    without_tags(Node {
-        position,
-        tag,
-        value,
-    })
+    without_tags(Node { position, tag, value })
 }
 
 fn with_context(node: Node) -> Node {
@@ -149,10 +143,9 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
 fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialect) -> Vec<Node> {
     let split = |items: Vec<Node>| -> Vec<Node> {
         match rule {
-            Rule::Ports => items
-                .into_iter()
-                .flat_map(|item| crate::ports::separate(item, dialect))
-                .collect(),
+            Rule::Ports => {
+                items.into_iter().flat_map(|item| crate::ports::separate(item, dialect)).collect()
+            }
             _ => items,
         }
     };
@@ -194,11 +187,7 @@ fn source(item: &Node, dialect: Dialect) -> Option<String> {
 
 /// Converts a list to a map.
 fn keyed(node: Node, entry: fn(&str, &Node) -> (String, Value)) -> Node {
-    let Node {
-        position,
-        tag,
-        value,
-    } = node;
+    let Node { position, tag, value } = node;
     let value = match value {
         Value::List(items) if items.iter().all(|item| item.text().is_some()) => {
             let entries = items.iter().map(|item| {
@@ -209,11 +198,7 @@ fn keyed(node: Node, entry: fn(&str, &Node) -> (String, Value)) -> Node {
         }
         other => other,
     };
-    Node {
-        position,
-        tag,
-        value,
-    }
+    Node { position, tag, value }
 }
 
 fn pair(text: &str, _: &Node) -> (String, Value) {
@@ -230,11 +215,9 @@ fn name(text: &str, _: &Node) -> (String, Value) {
 /// Converts a text to a list.
 fn listed(node: Node) -> Node {
     match node.value {
-        Value::Text(_) => Node {
-            position: node.position.clone(),
-            tag: node.tag,
-            value: Value::List(vec![node]),
-        },
+        Value::Text(_) => {
+            Node { position: node.position.clone(), tag: node.tag, value: Value::List(vec![node]) }
+        }
         Value::Null | Value::List(_) | Value::Map(_) => node,
     }
 }
@@ -242,9 +225,7 @@ fn listed(node: Node) -> Node {
 /// Converts a map with one or more addresses for each name to a list. Invalid values stay, so that they
 /// are reported.
 fn host_list(node: Node) -> Node {
-    let Node {
-        position, value, ..
-    } = without_tags(node);
+    let Node { position, value, .. } = without_tags(node);
     let Value::Map(map) = value else {
         return Node::new(&position, value);
     };

@@ -8,9 +8,7 @@ use crate::source::Dialect;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.
 pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
-    let volumes = fields
-        .get("volumes")
-        .map_or_else(Vec::new, |item| item.items(false));
+    let volumes = fields.get("volumes").map_or_else(Vec::new, |item| item.items(false));
     let mut mounts: Vec<Mount> = volumes.iter().filter_map(mount).collect();
     let tmpfs = fields.items("tmpfs");
     mounts.extend(tmpfs.iter().filter_map(tmpfs_mount));
@@ -24,9 +22,7 @@ fn tmpfs_mount(item: &Item) -> Option<Mount> {
     }
     // Docker ignores the whole key in a stack.
     if let Some(option) = mount.tmpfs_options.first() {
-        item.ignored(format_args!(
-            "it has no effect: services lack the option {option:?}"
-        ));
+        item.ignored(format_args!("it has no effect: services lack the option {option:?}"));
         return None;
     }
     item.warning(crate::unsupported::IS_APPLIED);
@@ -63,10 +59,7 @@ fn short(item: &Item) -> Option<Mount> {
         };
     }
     let mount = item.check(text, syntax::volume::volume(&format!("/:{rest}")))?;
-    Some(Mount {
-        source: path(item, source),
-        ..mount
-    })
+    Some(Mount { source: path(item, source), ..mount })
 }
 
 /// Docker runs a file with options that it does not know.
@@ -76,9 +69,7 @@ fn without_unknown_options(item: &Item, text: &str) -> String {
     };
     let is_known = |option: &&str| {
         let texts = ["name", "/path"].map(|source| format!("{source}:/path:{option}"));
-        texts
-            .iter()
-            .any(|text| syntax::volume::volume(text).is_ok())
+        texts.iter().any(|text| syntax::volume::volume(text).is_ok())
     };
     let (known, unknown): (Vec<&str>, Vec<&str>) = options.split(',').partition(is_known);
     if unknown.is_empty() || !target.starts_with('/') {
@@ -145,10 +136,7 @@ fn options(fields: &mut Fields, mount: &mut Mount) {
             continue;
         };
         if mount.kind != kind {
-            item.error(format_args!(
-                "it has no effect on a mount of the type {}",
-                mount.kind
-            ));
+            item.error(format_args!("it has no effect on a mount of the type {}", mount.kind));
             continue;
         }
         let Some(mut options) = item.fields() else {
@@ -163,10 +151,8 @@ fn options(fields: &mut Fields, mount: &mut Mount) {
             }
             MountKind::Tmpfs => {
                 mount.tmpfs_size_bytes = options.bytes("size").unwrap_or_default();
-                mount.tmpfs_mode = options
-                    .get("mode")
-                    .and_then(|item| mode(&item))
-                    .unwrap_or_default();
+                mount.tmpfs_mode =
+                    options.get("mode").and_then(|item| mode(&item)).unwrap_or_default();
             }
             MountKind::Image => mount.image.subpath = options.text("subpath"),
         }
@@ -175,9 +161,7 @@ fn options(fields: &mut Fields, mount: &mut Mount) {
 }
 
 fn bind(options: &mut Fields, mount: &mut Mount) {
-    let propagations = [
-        "rprivate", "private", "rshared", "shared", "rslave", "slave",
-    ];
+    let propagations = ["rprivate", "private", "rshared", "shared", "rslave", "slave"];
     let propagation = options.choice("propagation", &propagations);
     mount.bind.propagation = match propagation {
         Some("rshared" | "shared") => Propagation::Rshared,
@@ -245,11 +229,9 @@ mod tests {
         for (text, expected) in [("0440", 0o440), ("0o440", 0o440), ("0", 0), ("288", 0o440)] {
             assert_eq!(parse_mode(text), Ok(expected), "{text}");
         }
-        for (text, words) in [
-            ("0888", "such as 0440"),
-            ("rw", "such as 0440"),
-            ("", "such as 0440"),
-        ] {
+        for (text, words) in
+            [("0888", "such as 0440"), ("rw", "such as 0440"), ("", "such as 0440")]
+        {
             let problem = parse_mode(text).unwrap_err();
             assert!(problem.contains(words), "{text}: {problem}");
         }

@@ -37,11 +37,7 @@ pub(crate) enum Tag {
 
 impl Node {
     pub(crate) fn new(position: &Position, value: Value) -> Self {
-        Self {
-            position: position.clone(),
-            tag: Tag::default(),
-            value,
-        }
+        Self { position: position.clone(), tag: Tag::default(), value }
     }
 
     pub(crate) fn text(&self) -> Option<&str> {

@@ -49,9 +49,7 @@ pub(crate) fn objects<'a, T>(
     is_needed: impl Fn(&str) -> bool,
     spec: impl Fn(&mut Fields<'a>) -> T,
 ) -> Vec<Object<T>> {
-    let entries = root
-        .get(section)
-        .map_or_else(Vec::new, |item| item.entries());
+    let entries = root.get(section).map_or_else(Vec::new, |item| item.entries());
     let needed = entries.into_iter().filter(|(key, _)| is_needed(key));
     let objects = needed.filter_map(|(key, item)| {
         let mut fields = item.fields()?;
@@ -69,11 +67,7 @@ pub(crate) fn objects<'a, T>(
             fields.finish();
             Some(spec)
         };
-        Some(Object {
-            key: key.to_owned(),
-            name: Some(name).filter(|name| !name.is_empty()),
-            spec,
-        })
+        Some(Object { key: key.to_owned(), name: Some(name).filter(|name| !name.is_empty()), spec })
     });
     objects.collect()
 }
@@ -110,10 +104,7 @@ fn conflicts(item: &Item) {
 pub(crate) fn network(fields: &mut Fields) -> Network {
     let mut options = fields.labels("driver_opts");
     let encrypted = options.remove("encrypted");
-    if let Some(other) = encrypted
-        .as_deref()
-        .filter(|it| !matches!(*it, "" | "true" | "false"))
-    {
+    if let Some(other) = encrypted.as_deref().filter(|it| !matches!(*it, "" | "true" | "false")) {
         let message = format!("driver option encrypted: {other:?} must be true or false");
         fields.item.error(message);
     }
@@ -133,9 +124,7 @@ pub(crate) fn network(fields: &mut Fields) -> Network {
         ipv6: fields.flag("enable_ipv6").unwrap_or_default(),
         internal: fields.flag("internal").unwrap_or_default(),
         attachable: fields.flag("attachable").unwrap_or_default(),
-        pools: fields
-            .get("ipam")
-            .map_or_else(Vec::new, |item| pools(&item)),
+        pools: fields.get("ipam").map_or_else(Vec::new, |item| pools(&item)),
         ..NetworkSpec::default()
     };
     let driver = driver.flatten();
@@ -155,9 +144,7 @@ fn pools(item: &Item) -> Vec<AddressPool> {
             subnet.map_err(|_| "it must be a subnet such as 10.1.0.0/24")
         };
         let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
-        let auxiliary = fields
-            .get("aux_addresses")
-            .map_or_else(Vec::new, |item| item.entries());
+        let auxiliary = fields.get("aux_addresses").map_or_else(Vec::new, |item| item.entries());
         let auxiliary = auxiliary.into_iter();
         let pool = AddressPool {
             range: fields.parse("ip_range", subnet),
@@ -177,19 +164,13 @@ fn pools(item: &Item) -> Vec<AddressPool> {
 
 pub(crate) fn volume(fields: &mut Fields) -> Volume {
     Volume {
-        driver: DriverConfig {
-            name: fields.text("driver"),
-            options: fields.labels("driver_opts"),
-        },
+        driver: DriverConfig { name: fields.text("driver"), options: fields.labels("driver_opts") },
         labels: fields.labels("labels"),
     }
 }
 
 pub(crate) fn secret(fields: &mut Fields) -> Content {
-    let driver = Driver {
-        name: fields.text("driver"),
-        options: fields.labels("driver_opts"),
-    };
+    let driver = Driver { name: fields.text("driver"), options: fields.labels("driver_opts") };
     if fields.item.context.input.dialect == Dialect::Compose
         && !driver.name.is_empty()
         && let Some(item) = fields.get("driver")

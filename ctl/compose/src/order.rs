@@ -82,9 +82,7 @@ fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>
     let mut waiting: Vec<(&Service, BTreeSet<&str>)> = vec![];
     let mut dependents: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, service) in services.iter().enumerate() {
-        let known = service
-            .local_dependencies()
-            .filter(|name| names.contains(name));
+        let known = service.local_dependencies().filter(|name| names.contains(name));
         let known: BTreeSet<&str> = known.collect();
         for name in &known {
             dependents.entry(name).or_default().push(index);
@@ -92,10 +90,7 @@ fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>
         waiting.push((service, known));
     }
     let mut levels = vec![];
-    let ready = waiting
-        .iter()
-        .enumerate()
-        .filter(|(_, (_, names))| names.is_empty());
+    let ready = waiting.iter().enumerate().filter(|(_, (_, names))| names.is_empty());
     let mut ready: BTreeSet<usize> = ready.map(|(index, _)| index).collect();
     let mut started: BTreeSet<usize> = BTreeSet::new();
     while !ready.is_empty() {
@@ -113,44 +108,27 @@ fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>
         }
         levels.push(level);
     }
-    let rest = services
-        .iter()
-        .enumerate()
-        .filter(|(index, _)| !started.contains(index));
-    (
-        levels,
-        rest.map(|(_, service)| (service.name.as_str(), service))
-            .collect(),
-    )
+    let rest = services.iter().enumerate().filter(|(index, _)| !started.contains(index));
+    (levels, rest.map(|(_, service)| (service.name.as_str(), service)).collect())
 }
 
 impl Service {
     /// Names of the services in whose namespaces it runs.
     pub fn namespace_owners(&self) -> impl Iterator<Item = &str> {
         let local = &self.local;
-        [&local.network_of, &local.pid_of, &local.ipc_of]
-            .into_iter()
-            .filter_map(Option::as_deref)
+        [&local.network_of, &local.pid_of, &local.ipc_of].into_iter().filter_map(Option::as_deref)
     }
 
     /// Names of the services to whose containers its own ones refer, so that they are replaced together.
     pub fn references(&self) -> impl Iterator<Item = &str> {
-        let named = self
-            .local
-            .spec
-            .links
-            .iter()
-            .chain(&self.local.spec.volumes_from);
+        let named = self.local.spec.links.iter().chain(&self.local.spec.volumes_from);
         let named = named.filter_map(|text| text.split(':').next());
         self.namespace_owners().chain(named)
     }
 
     /// Whether it restarts when another service is restarted or replaced.
     pub fn restarts_with(&self, other: &str) -> bool {
-        let explicit = self
-            .dependencies()
-            .iter()
-            .filter(|dependency| dependency.restart);
+        let explicit = self.dependencies().iter().filter(|dependency| dependency.restart);
         let explicit = explicit.map(|dependency| dependency.service.as_str());
         let linked = self.local.spec.links.iter();
         let linked = linked.filter_map(|link| link.split(':').next());

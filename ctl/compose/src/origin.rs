@@ -106,11 +106,7 @@ impl Project {
         if let Some((_, keys)) = known.filter(|_| kind == Object::Service) {
             path.extend(keys.split('.'));
         }
-        Some(locate(
-            &self.tree,
-            &path,
-            Some(value).filter(|value| !value.is_empty()),
-        ))
+        Some(locate(&self.tree, &path, Some(value).filter(|value| !value.is_empty())))
     }
 
     fn key_of<'o, T>(&self, objects: &'o [Defined<T>], name: &str) -> Option<&'o str> {
@@ -132,25 +128,19 @@ pub(crate) fn locate(tree: &Node, path: &[&str], value: Option<&str>) -> Origin 
         let below: Vec<(String, &Node)> = match &node.value {
             Value::List(items) => {
                 let items = items.iter().enumerate();
-                items
-                    .map(|(index, item)| (index.to_string(), item))
-                    .collect()
+                items.map(|(index, item)| (index.to_string(), item)).collect()
             }
             Value::Map(map) => map.iter().map(|(key, node)| (key.clone(), node)).collect(),
             Value::Null | Value::Text(_) => vec![],
         };
-        let mut matching = below
-            .into_iter()
-            .filter(|(key, node)| key == text || contains(node, text));
+        let mut matching =
+            below.into_iter().filter(|(key, node)| key == text || contains(node, text));
         if let Some((key, item)) = matching.next() {
             found.push(key);
             node = item;
         }
     }
-    Origin {
-        position: node.position.clone(),
-        path: found.join("."),
-    }
+    Origin { position: node.position.clone(), path: found.join(".") }
 }
 
 fn contains(node: &Node, text: &str) -> bool {

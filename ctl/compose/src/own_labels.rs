@@ -16,9 +16,7 @@ pub(crate) fn check_container(service: &Item, labels: &Labels) {
     }
     for key in labels.keys().map(String::as_str) {
         if labels::ALL.contains(&key) {
-            service.warning(format_args!(
-                "label {key} has no effect: move it to deploy.labels"
-            ));
+            service.warning(format_args!("label {key} has no effect: move it to deploy.labels"));
         } else if key.starts_with("swarm.network-") && !OF_CONTAINER.contains(&key) {
             service.warning(format_args!(
                 "label {key:?} has no effect: use {RECEIVE_LABEL} or {SEND_LABEL}"

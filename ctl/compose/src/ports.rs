@@ -25,9 +25,7 @@ pub(crate) fn of_node(fields: &mut Fields) -> (Vec<PublishedPort>, Vec<PortRange
 }
 
 fn entries(fields: &mut Fields, mode: PublishMode) -> Vec<Vec<PublishedPort>> {
-    let items = fields
-        .get("ports")
-        .map_or_else(Vec::new, |item| item.items(false));
+    let items = fields.get("ports").map_or_else(Vec::new, |item| item.items(false));
     items.iter().map(|item| ports(item, mode)).collect()
 }
 
@@ -57,12 +55,7 @@ fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
     }
     fields.finish();
     let ports = text.map(|text| item.check(&text, syntax::port::ports(&text)));
-    let complete = |port| PublishedPort {
-        host_ip: address,
-        name: name.clone(),
-        mode,
-        ..port
-    };
+    let complete = |port| PublishedPort { host_ip: address, name: name.clone(), mode, ..port };
     let ports = ports.flatten().unwrap_or_default();
     ports.into_iter().map(complete).collect()
 }
@@ -88,9 +81,7 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
         return vec![node];
     }
     let text = |port: PublishedPort| {
-        let address = port
-            .host_ip
-            .map_or_else(String::new, |ip| format!("[{ip}]:"));
+        let address = port.host_ip.map_or_else(String::new, |ip| format!("[{ip}]:"));
         let published = match port.published_port {
             0 => String::new(),
             number => number.to_string(),
@@ -99,19 +90,14 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
         format!("{address}{published}:{target}/{protocol}")
     };
     let texts = ports.into_iter().map(text);
-    texts
-        .map(|text| Node::new(&node.position, Value::Text(text)))
-        .collect()
+    texts.map(|text| Node::new(&node.position, Value::Text(text))).collect()
 }
 
 /// The part of a port that a later file cannot change, but repeats to change the rest. `None` if it is not
 /// valid.
 pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
     // As in Docker Compose, a port on 0.0.0.0 replaces one without an address.
-    let address = node
-        .get("host_ip")
-        .and_then(Node::text)
-        .unwrap_or("0.0.0.0");
+    let address = node.get("host_ip").and_then(Node::text).unwrap_or("0.0.0.0");
     let text = node.text().map(str::to_owned).or_else(|| short(node))?;
     let port = syntax::port::ports(&text).ok()?.into_iter().next()?;
     let (published, protocol) = (port.published_port, port.protocol);
@@ -120,10 +106,7 @@ pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
         Dialect::Stack => Some(format!("{published}/{protocol}")),
         Dialect::Compose => {
             let shown = port.host_ip.map_or(address.to_owned(), |ip| ip.to_string());
-            Some(format!(
-                "{shown} {published} {} {protocol}",
-                port.target_port
-            ))
+            Some(format!("{shown} {published} {} {protocol}", port.target_port))
         }
     }
 }

@@ -4,18 +4,9 @@ use crate::node::{Node, Value};
 use crate::project::Project;
 
 /// Keys whose values are texts, even if they look like numbers or booleans.
-const TEXTS: &[&str] = &[
-    "environment",
-    "labels",
-    "driver_opts",
-    "options",
-    "sysctls",
-    "version",
-];
+const TEXTS: &[&str] = &["environment", "labels", "driver_opts", "options", "sysctls", "version"];
 /// Words that mean something else without quotes.
-const WORDS: &[&str] = &[
-    "yes", "no", "on", "off", "y", "n", "null", "~", "true", "false",
-];
+const WORDS: &[&str] = &["yes", "no", "on", "off", "y", "n", "null", "~", "true", "false"];
 
 impl Project {
     /// The merged files in YAML, which can be read again. Variables are replaced, unless the input keeps
@@ -57,12 +48,7 @@ fn write(text: &mut String, node: &Node, indent: usize, is_text: bool) {
                 }
                 text.push_str(&scalar(key, true));
                 text.push(':');
-                write(
-                    text,
-                    value,
-                    indent + 1,
-                    is_text || TEXTS.contains(&key.as_str()),
-                );
+                write(text, value, indent + 1, is_text || TEXTS.contains(&key.as_str()));
             }
         }
     }

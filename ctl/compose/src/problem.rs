@@ -97,10 +97,7 @@ pub(crate) struct Problems {
 
 impl Problems {
     pub(crate) fn new(ignored: &[String]) -> Self {
-        Self {
-            ignored: ignored.to_vec(),
-            ..Self::default()
-        }
+        Self { ignored: ignored.to_vec(), ..Self::default() }
     }
 
     pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
@@ -161,11 +158,8 @@ fn add(
     message: impl fmt::Display,
 ) {
     let mut problems = problems.borrow_mut();
-    let problem = Problem {
-        position: position.clone(),
-        path: path.to_owned(),
-        message: message.to_string(),
-    };
+    let problem =
+        Problem { position: position.clone(), path: path.to_owned(), message: message.to_string() };
     // An alias repeats the problems of its anchor.
     if problems.len() < PROBLEMS_MAX && !problems.contains(&problem) {
         problems.push(problem);

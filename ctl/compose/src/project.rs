@@ -77,10 +77,7 @@ pub fn load(input: &Input, source: &dyn Source) -> Result<Project, Errors> {
     let project = read(&mut context);
     let (project, warnings) = context.problems.finish(project)?;
     let project = project.expect("a missing project has errors");
-    Ok(Project {
-        warnings,
-        ..project
-    })
+    Ok(Project { warnings, ..project })
 }
 
 /// Whether the user has selected files or the directory has some, valid or not.
@@ -114,11 +111,7 @@ fn read(context: &mut Context) -> Option<Project> {
     }
     context.set_project_name(&name);
     let tree = documents.merge(context, &context.variables, &mut paths.clone())?;
-    let root = Item {
-        node: &tree,
-        path: String::new(),
-        context,
-    };
+    let root = Item { node: &tree, path: String::new(), context };
     let mut root = root.fields()?;
     version(&mut root);
     root.text("name");
@@ -127,11 +120,7 @@ fn read(context: &mut Context) -> Option<Project> {
         services.iter().flat_map(uses).map(str::to_owned).collect()
     };
     let secrets = used(|it| {
-        let all = it
-            .build
-            .iter()
-            .flat_map(|build| &build.secrets)
-            .chain(&it.secrets);
+        let all = it.build.iter().flat_map(|build| &build.secrets).chain(&it.secrets);
         all.map(|it| it.source.as_str()).collect()
     });
     let configs = used(|it| it.configs.iter().map(|it| it.source.as_str()).collect());
@@ -160,9 +149,7 @@ fn read(context: &mut Context) -> Option<Project> {
 
 /// The services whose profiles are enabled.
 fn services(root: &mut Fields) -> Vec<Service> {
-    let entries = root
-        .get("services")
-        .map_or_else(Vec::new, |item| item.entries());
+    let entries = root.get("services").map_or_else(Vec::new, |item| item.entries());
     let context = root.item.context;
     let input = context.input;
     let selected = if input.profiles.is_empty() {
@@ -177,9 +164,7 @@ fn services(root: &mut Fields) -> Vec<Service> {
         let is_named = input.services.iter().any(|it| it == name);
         profiles.is_empty() || is_named || profiles.iter().any(is_enabled)
     });
-    enabled
-        .filter_map(|(name, item)| service::service(name, &item))
-        .collect()
+    enabled.filter_map(|(name, item)| service::service(name, &item)).collect()
 }
 
 /// Rejects versions whose keys have another meaning. Otherwise, the version has no effect.
@@ -195,9 +180,7 @@ fn version(root: &mut Fields) {
 
 /// Explains files of version 1, whose services have no section.
 fn misplaced_services(root: &mut Fields) {
-    let known = [
-        "version", "name", "services", "networks", "volumes", "secrets", "configs",
-    ];
+    let known = ["version", "name", "services", "networks", "volumes", "secrets", "configs"];
     let entries = root.item.entries().into_iter();
     for (_, item) in entries.filter(|(key, _)| !known.contains(key) && !key.starts_with("x-")) {
         if item.node.get("image").is_some() || item.node.get("build").is_some() {
@@ -231,9 +214,7 @@ fn check_references(context: &Context, project: &Project) {
         let origin = origin::locate(&project.tree, &path, Some(name));
         let message =
             format!("{kind} {name:?} is not defined: add it to the top-level \"{section}\"");
-        context
-            .problems
-            .error(&origin.position, &origin.path, message);
+        context.problems.error(&origin.position, &origin.path, message);
     };
     for service in &project.services {
         for attachment in &service.networks {

@@ -60,9 +60,9 @@ impl Service {
     pub fn scale(&self) -> u64 {
         match self.spec.mode {
             types::service::ServiceMode::Replicated { replicas } => replicas,
-            types::service::ServiceMode::ReplicatedJob {
-                total_completions, ..
-            } => total_completions,
+            types::service::ServiceMode::ReplicatedJob { total_completions, .. } => {
+                total_completions
+            }
             types::service::ServiceMode::Global {} | types::service::ServiceMode::GlobalJob {} => 1,
         }
     }
@@ -88,10 +88,7 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     let is_stack = item.context.input.dialect == Dialect::Stack;
     unsupported::report(&mut fields, is_stack);
     let mut spec = ServiceSpec::default();
-    let mut task = TaskSpec {
-        container: container::container(&mut fields),
-        ..TaskSpec::default()
-    };
+    let mut task = TaskSpec { container: container::container(&mut fields), ..TaskSpec::default() };
     let build = image(name, &mut fields, &mut task);
     task.log_driver = logging(&mut fields);
     let restart = deploy::deploy(&mut fields, &mut spec, &mut task);
@@ -170,10 +167,7 @@ fn image(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Build> 
 }
 
 fn pull(fields: &mut Fields, is_built: bool) -> Pull {
-    match fields.choice(
-        "pull_policy",
-        &["always", "missing", "if_not_present", "never", "build"],
-    ) {
+    match fields.choice("pull_policy", &["always", "missing", "if_not_present", "never", "build"]) {
         Some("always") if !is_built => Pull::Always,
         Some("never" | "build") => Pull::Never,
         _ => Pull::Missing,
@@ -203,19 +197,12 @@ fn depends_on(fields: &mut Fields) -> Vec<Dependency> {
     if item.node.map().is_none() {
         let items = item.items(false);
         let names = items.iter().filter_map(Item::text);
-        let started = |name: &str| Dependency {
-            service: name.to_owned(),
-            ..Dependency::default()
-        };
+        let started = |name: &str| Dependency { service: name.to_owned(), ..Dependency::default() };
         return names.map(started).collect();
     }
     let dependencies = item.entries().into_iter().filter_map(|(name, item)| {
         let mut fields = item.fields()?;
-        let conditions = [
-            "service_started",
-            "service_healthy",
-            "service_completed_successfully",
-        ];
+        let conditions = ["service_started", "service_healthy", "service_completed_successfully"];
         let dependency = Dependency {
             service: name.to_owned(),
             condition: match fields.choice("condition", &conditions) {

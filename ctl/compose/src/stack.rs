@@ -24,11 +24,7 @@ impl Project {
             networks: self.cluster_networks(),
             secrets: self.cluster_contents(&secrets),
             configs: self.cluster_contents(&self.configs),
-            services: self
-                .services
-                .iter()
-                .map(|service| self.service(service))
-                .collect(),
+            services: self.services.iter().map(|service| self.service(service)).collect(),
         }
     }
 
@@ -40,14 +36,9 @@ impl Project {
     /// The name of an object with this key.
     pub(crate) fn name_in<T>(&self, objects: &[Object<T>], key: &str) -> String {
         let object = objects.iter().find(|object| object.key == key);
-        let external = || {
-            object
-                .filter(|object| object.spec.is_none())
-                .map(|_| key.to_owned())
-        };
+        let external = || object.filter(|object| object.spec.is_none()).map(|_| key.to_owned());
         let name = object.and_then(|object| object.name.clone());
-        name.or_else(external)
-            .unwrap_or_else(|| self.full_name(key))
+        name.or_else(external).unwrap_or_else(|| self.full_name(key))
     }
 
     fn labels(&self, own: &Labels) -> Labels {
@@ -60,10 +51,7 @@ impl Project {
     fn cluster_networks(&self) -> Vec<NetworkSpec> {
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
         let is_used = |key: &str| attachments().any(|it| it.network == key);
-        let is_defined = self
-            .networks
-            .iter()
-            .any(|network| network.key == DEFAULT_NETWORK);
+        let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
         let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| NetworkSpec {
             name: self.full_name(DEFAULT_NETWORK),
             labels: self.labels(&Labels::new()),
@@ -141,10 +129,7 @@ impl Project {
             if mount.kind != MountKind::Volume || mount.source.is_empty() {
                 continue;
             }
-            let volume = self
-                .volumes
-                .iter()
-                .find(|volume| volume.key == mount.source);
+            let volume = self.volumes.iter().find(|volume| volume.key == mount.source);
             mount.source = self.name_in(&self.volumes, &mount.source);
             if let Some(given) = volume.and_then(|volume| volume.spec.as_ref()) {
                 mount.volume.labels.extend(given.labels.clone());
@@ -164,21 +149,15 @@ impl Project {
         }
         let attachment = |given: &Attachment| {
             let target = NetworkTarget::from(self.name_in(&self.networks, &given.network));
-            let is_of_node = matches!(
-                target,
-                NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge
-            );
+            let is_of_node =
+                matches!(target, NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge);
             let mut aliases = given.aliases.clone();
             for name in [&service.name, &given.container_name] {
                 if !is_of_node && !name.is_empty() && !aliases.contains(name) {
                     aliases.push(name.clone());
                 }
             }
-            NetworkAttachmentSpec {
-                target,
-                aliases,
-                driver_options: given.driver_options.clone(),
-            }
+            NetworkAttachmentSpec { target, aliases, driver_options: given.driver_options.clone() }
         };
         let mut attachments: Vec<_> = service.networks.iter().map(attachment).collect();
         attachments.sort_by_key(|attachment| attachment.target.to_string());

@@ -31,8 +31,7 @@ impl Machine {
     }
 
     fn file(mut self, name: &str, text: impl AsRef<[u8]>) -> Self {
-        self.files
-            .insert(Path::new("/app").join(name), text.as_ref().to_vec());
+        self.files.insert(Path::new("/app").join(name), text.as_ref().to_vec());
         self
     }
 
@@ -57,9 +56,7 @@ impl Machine {
 
     /// All errors as lines.
     fn errors(&self, dialect: Dialect) -> String {
-        self.load(dialect)
-            .expect_err("the file is invalid")
-            .to_string()
+        self.load(dialect).expect_err("the file is invalid").to_string()
     }
 }
 

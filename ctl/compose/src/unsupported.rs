@@ -9,112 +9,40 @@ const EVERYWHERE: &[Key] = &[
     ("cgroupns_mode", &["private"], "use \"cgroup\""),
     ("cpu_count", &[], "use \"cpus\""),
     ("cpu_percent", &[], "use \"cpus\""),
-    (
-        "cpu_rt_period",
-        &["0"],
-        "use \"cpu_shares\" for a larger share of the CPU",
-    ),
-    (
-        "cpu_rt_runtime",
-        &["0"],
-        "use \"cpu_shares\" for a larger share of the CPU",
-    ),
+    ("cpu_rt_period", &["0"], "use \"cpu_shares\" for a larger share of the CPU"),
+    ("cpu_rt_runtime", &["0"], "use \"cpu_shares\" for a larger share of the CPU"),
     ("credential_spec", &[], "only Windows has it: remove it"),
     ("isolation", &[], "only Windows has it: remove it"),
-    (
-        "models",
-        &[],
-        "run the model as a service, and set its address in \"environment\"",
-    ),
-    (
-        "provider",
-        &[],
-        "run it as a service, or set its variables in \"environment\"",
-    ),
-    (
-        "oom_kill_disable",
-        &[],
-        "use \"mem_limit\" and \"oom_score_adj\"",
-    ),
-    (
-        "pre_start",
-        &[],
-        "use a service with \"depends_on\" and service_completed_successfully",
-    ),
-    (
-        "post_start",
-        &[],
-        "run the program in the entrypoint of the image",
-    ),
-    (
-        "pre_stop",
-        &[],
-        "handle the stop signal in the program, and set \"stop_grace_period\"",
-    ),
-    (
-        "runtime",
-        &["runc", "io.containerd.runc.v2"],
-        "containers have a single runtime: remove it",
-    ),
-    (
-        "use_api_socket",
-        &[],
-        "mount the socket of the daemon if the container may control the node",
-    ),
+    ("models", &[], "run the model as a service, and set its address in \"environment\""),
+    ("provider", &[], "run it as a service, or set its variables in \"environment\""),
+    ("oom_kill_disable", &[], "use \"mem_limit\" and \"oom_score_adj\""),
+    ("pre_start", &[], "use a service with \"depends_on\" and service_completed_successfully"),
+    ("post_start", &[], "run the program in the entrypoint of the image"),
+    ("pre_stop", &[], "handle the stop signal in the program, and set \"stop_grace_period\""),
+    ("runtime", &["runc", "io.containerd.runc.v2"], "containers have a single runtime: remove it"),
+    ("use_api_socket", &[], "mount the socket of the daemon if the container may control the node"),
     ("pull_refresh_after", &[], "use \"pull_policy: always\""),
 ];
 
 const IN_SWARM: &[Key] = &[
     ("annotations", &[], "use \"labels\""),
     ("cgroup_parent", &[], "set limits in \"deploy.resources\""),
-    (
-        "external_links",
-        &[],
-        "connect both applications to the same external network",
-    ),
+    ("external_links", &[], "connect both applications to the same external network"),
     ("storage_opt", &[], "use a volume with a size limit"),
-    (
-        "userns_mode",
-        &["host"],
-        "user namespaces are a setting of the node: remove it",
-    ),
-    (
-        "volume_driver",
-        &["local"],
-        "set \"driver\" in the top-level \"volumes\"",
-    ),
+    ("userns_mode", &["host"], "user namespaces are a setting of the node: remove it"),
+    ("volume_driver", &["local"], "set \"driver\" in the top-level \"volumes\""),
     ("privileged", &[], "use \"cap_add\" and \"devices\""),
-    (
-        "pid",
-        &["private"],
-        "tasks have their own processes: remove it",
-    ),
-    (
-        "ipc",
-        &["private", "shareable"],
-        "tasks have their own shared memory: use \"shm_size\"",
-    ),
-    (
-        "cgroup",
-        &["private"],
-        "tasks have their own cgroup namespace: remove it",
-    ),
+    ("pid", &["private"], "tasks have their own processes: remove it"),
+    ("ipc", &["private", "shareable"], "tasks have their own shared memory: use \"shm_size\""),
+    ("cgroup", &["private"], "tasks have their own cgroup namespace: remove it"),
     ("uts", &[], "use \"hostname\""),
     (
         "links",
         &[],
         "services on the same network reach each other by name: use \"aliases\" for another one",
     ),
-    (
-        "volumes_from",
-        &[],
-        "mount the same volume in both services",
-    ),
-    (
-        "mac_address",
-        &[],
-        "tasks get their addresses from the network: remove it",
-    ),
+    ("volumes_from", &[], "mount the same volume in both services"),
+    ("mac_address", &[], "tasks get their addresses from the network: remove it"),
 ];
 
 /// The keys of these lists with which `docker stack deploy` runs a file, so that they are only warnings.
@@ -143,10 +71,7 @@ pub(crate) const IS_APPLIED: &str = "it is applied, although \"docker stack depl
 
 /// Warns of the keys with which a stack runs differently than in Docker.
 fn warn_of_applied(fields: &mut Fields) {
-    let mut items: Vec<Item> = APPLIED
-        .iter()
-        .filter_map(|key| fields.requested(key))
-        .collect();
+    let mut items: Vec<Item> = APPLIED.iter().filter_map(|key| fields.requested(key)).collect();
     let mode = fields.get("network_mode");
     items.extend(mode.filter(|item| matches!(item.node.text(), Some("host" | "bridge" | "none"))));
     let deploy = fields.item.node.get("deploy");
@@ -188,9 +113,7 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
             item.unsupported("nodes download the images that they lack: remove it");
         }
     }
-    let networks = fields
-        .get("networks")
-        .filter(|item| item.node.map().is_some());
+    let networks = fields.get("networks").filter(|item| item.node.map().is_some());
     for (_, network) in networks.iter().flat_map(|item| item.entries()) {
         let Some(mut fields) = network.fields() else {
             continue;

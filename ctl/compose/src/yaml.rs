@@ -163,17 +163,9 @@ impl Builder<'_> {
 
     fn event(&mut self, event: Event, position: &Position, span: Span) -> Result<(), String> {
         match event {
-            Event::Scalar {
-                value,
-                style,
-                anchor_id,
-                tag,
-                ..
-            } => {
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let is_plain = matches!(style, ScalarStyle::Plain { .. });
-                let is_text = tag
-                    .as_deref()
-                    .is_some_and(granit_parser::Tag::is_yaml_core_schema);
+                let is_text = tag.as_deref().is_some_and(granit_parser::Tag::is_yaml_core_schema);
                 if is_plain && value == "<<" && self.expects_key() {
                     self.set_key(Key::Merge);
                     return Ok(());
@@ -185,32 +177,17 @@ impl Builder<'_> {
                 };
                 let tag = self::tag(tag.as_deref())?;
                 let position = position.clone();
-                let node = Node {
-                    position,
-                    tag,
-                    value,
-                };
+                let node = Node { position, tag, value };
                 let count = node.count();
                 self.budget.spend(count)?;
                 let height = 0;
-                self.complete(
-                    Complete {
-                        node,
-                        count,
-                        height,
-                    },
-                    anchor_id,
-                )
+                self.complete(Complete { node, count, height }, anchor_id)
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
                 self.open(position, tag.as_deref(), anchor_id, Content::List(vec![]))
             }
             Event::MappingStart { anchor_id, tag, .. } => {
-                let content = Content::Map {
-                    map: Map::new(),
-                    key: None,
-                    merged: vec![],
-                };
+                let content = Content::Map { map: Map::new(), key: None, merged: vec![] };
                 self.open(position, tag.as_deref(), anchor_id, content)
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(),
@@ -257,25 +234,15 @@ impl Builder<'_> {
         let frame = self.frames.pop().expect("the parser closes what it opened");
         let value = match frame.content {
             Content::List(items) => Value::List(items),
-            Content::Map {
-                mut map, merged, ..
-            } => {
+            Content::Map { mut map, merged, .. } => {
                 for from in merged {
                     self.merge(&mut map, from)?;
                 }
                 Value::Map(map)
             }
         };
-        let node = Node {
-            position: frame.position,
-            tag: frame.tag,
-            value,
-        };
-        let complete = Complete {
-            node,
-            count: frame.count,
-            height: frame.height,
-        };
+        let node = Node { position: frame.position, tag: frame.tag, value };
+        let complete = Complete { node, count: frame.count, height: frame.height };
         self.complete(complete, frame.anchor)
     }
 
@@ -346,11 +313,7 @@ impl Builder<'_> {
     }
 
     fn set_key(&mut self, new: Key) {
-        if let Some(Frame {
-            content: Content::Map { key, .. },
-            ..
-        }) = self.frames.last_mut()
-        {
+        if let Some(Frame { content: Content::Map { key, .. }, .. }) = self.frames.last_mut() {
             *key = Some(new);
         }
     }

@@ -27,11 +27,7 @@ pub(crate) enum Verdict<'a> {
 impl Access {
     pub(crate) fn new(port: u16) -> std::io::Result<Self> {
         let random = || getrandom::u64().map(|it| format!("{it:016x}"));
-        Ok(Self {
-            port,
-            token: random()? + &random()?,
-            base: format!("/{}/", random()?),
-        })
+        Ok(Self { port, token: random()? + &random()?, base: format!("/{}/", random()?) })
     }
 
     pub(crate) fn url(&self) -> String {
@@ -39,10 +35,7 @@ impl Access {
     }
 
     pub(crate) fn cookie(&self) -> String {
-        format!(
-            "{COOKIE}{}; Path={}; HttpOnly; SameSite=Strict",
-            self.token, self.base
-        )
+        format!("{COOKIE}{}; Path={}; HttpOnly; SameSite=Strict", self.token, self.base)
     }
 
     pub(crate) fn check<'a>(
@@ -51,11 +44,8 @@ impl Access {
         uri: &'a Uri,
         headers: &HeaderMap,
     ) -> Verdict<'a> {
-        let header = |name: &str| {
-            headers
-                .get(name)
-                .map(|it| String::from_utf8_lossy(it.as_bytes()))
-        };
+        let header =
+            |name: &str| headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()));
         let is_token = |text: &str| bool::from(text.as_bytes().ct_eq(self.token.as_bytes()));
         // A tunnel can have any port.
         let host = header("host").unwrap_or_default();
@@ -71,18 +61,13 @@ impl Access {
             return Verdict::Login;
         }
         if !has_own_origin
-            || !matches!(
-                header("sec-fetch-site").as_deref(),
-                None | Some("none" | "same-origin")
-            )
+            || !matches!(header("sec-fetch-site").as_deref(), None | Some("none" | "same-origin"))
         {
             return Verdict::Refused("The request comes from another origin.");
         }
         let cookies = header("cookie").unwrap_or_default();
-        let has_token = cookies
-            .split(';')
-            .filter_map(|it| it.trim().strip_prefix(COOKIE))
-            .any(is_token);
+        let has_token =
+            cookies.split(';').filter_map(|it| it.trim().strip_prefix(COOKIE)).any(is_token);
         let path = uri.path().strip_prefix(&self.base).filter(|_| has_token);
         path.map_or(
             Verdict::Refused("Open the address that `swarmctl dashboard` has printed."),
@@ -97,69 +82,27 @@ mod tests {
 
     #[test]
     fn requests_need_token_host_and_origin() {
-        let access = Access {
-            port: 1,
-            token: "t".to_owned(),
-            base: "/b/".to_owned(),
-        };
+        let access = Access { port: 1, token: "t".to_owned(), base: "/b/".to_owned() };
         for (method, uri, (name, value), expected) in [
             (Method::GET, "/?token=t", ("cookie", ""), "Login"),
-            (
-                Method::GET,
-                "/?token=t",
-                ("host", "localhost.example.com"),
-                "Refused",
-            ),
+            (Method::GET, "/?token=t", ("host", "localhost.example.com"), "Refused"),
             (Method::GET, "/?token=", ("cookie", ""), "Refused"),
-            (
-                Method::GET,
-                "/b/nodes",
-                ("cookie", "a=ü; swarm-dashboard=t"),
-                "Permitted",
-            ),
-            (
-                Method::GET,
-                "/b/nodes",
-                ("cookie", "swarm-dashboard=tt"),
-                "Refused",
-            ),
-            (
-                Method::GET,
-                "/b/nodes",
-                ("sec-fetch-site", "same-site"),
-                "Refused",
-            ),
+            (Method::GET, "/b/nodes", ("cookie", "a=ü; swarm-dashboard=t"), "Permitted"),
+            (Method::GET, "/b/nodes", ("cookie", "swarm-dashboard=tt"), "Refused"),
+            (Method::GET, "/b/nodes", ("sec-fetch-site", "same-site"), "Refused"),
             (Method::GET, "/b/nodes", ("origin", "null"), "Refused"),
-            (
-                Method::POST,
-                "/b/apply",
-                ("origin", "http://localhost:1"),
-                "Permitted",
-            ),
-            (
-                Method::POST,
-                "/b/apply",
-                ("origin", "http://localhost:2"),
-                "Refused",
-            ),
+            (Method::POST, "/b/apply", ("origin", "http://localhost:1"), "Permitted"),
+            (Method::POST, "/b/apply", ("origin", "http://localhost:2"), "Refused"),
             (Method::POST, "/b/apply", ("accept", "*/*"), "Refused"),
         ] {
             let mut headers = HeaderMap::new();
-            for (name, value) in [
-                ("host", "localhost:1"),
-                ("cookie", "swarm-dashboard=t"),
-                (name, value),
-            ] {
+            for (name, value) in
+                [("host", "localhost:1"), ("cookie", "swarm-dashboard=t"), (name, value)]
+            {
                 headers.insert(name, value.as_bytes().try_into().unwrap());
             }
-            let verdict = format!(
-                "{:?}",
-                access.check(&method, &uri.parse().unwrap(), &headers)
-            );
-            assert!(
-                verdict.starts_with(expected),
-                "{uri} {name}: {value}: {verdict}"
-            );
+            let verdict = format!("{:?}", access.check(&method, &uri.parse().unwrap(), &headers));
+            assert!(verdict.starts_with(expected), "{uri} {name}: {value}: {verdict}");
         }
     }
 }

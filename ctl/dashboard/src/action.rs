@@ -22,57 +22,17 @@ pub enum Verb {
 /// Each verb with its key in requests, its label, and its command.
 const VERBS: [(Verb, &str, &str, &str); 12] = [
     (Verb::Scale, "scale", "Scale", "service scale"),
-    (
-        Verb::Restart,
-        "restart",
-        "Restart",
-        "service update --force",
-    ),
+    (Verb::Restart, "restart", "Restart", "service update --force"),
     (Verb::Promote, "promote", "Promote", "service promote"),
     (Verb::RollBack, "rollback", "Roll back", "service rollback"),
-    (
-        Verb::RollBackStack,
-        "stack-rollback",
-        "Roll back",
-        "stack rollback",
-    ),
-    (
-        Verb::Drain,
-        "drain",
-        "Drain",
-        "node update --availability drain",
-    ),
-    (
-        Verb::Activate,
-        "activate",
-        "Activate",
-        "node update --availability active",
-    ),
+    (Verb::RollBackStack, "stack-rollback", "Roll back", "stack rollback"),
+    (Verb::Drain, "drain", "Drain", "node update --availability drain"),
+    (Verb::Activate, "activate", "Activate", "node update --availability active"),
     (Verb::RunJob, "run", "Run", "job run"),
-    (
-        Verb::CreateSecret,
-        "secret-create",
-        "New secret",
-        "secret create",
-    ),
-    (
-        Verb::UpdateSecret,
-        "secret-update",
-        "Update",
-        "secret update",
-    ),
-    (
-        Verb::CreateConfig,
-        "config-create",
-        "New config",
-        "config create",
-    ),
-    (
-        Verb::UpdateConfig,
-        "config-update",
-        "Update",
-        "config update",
-    ),
+    (Verb::CreateSecret, "secret-create", "New secret", "secret create"),
+    (Verb::UpdateSecret, "secret-update", "Update", "secret update"),
+    (Verb::CreateConfig, "config-create", "New config", "config create"),
+    (Verb::UpdateConfig, "config-update", "Update", "config update"),
 ];
 
 impl Verb {
@@ -80,10 +40,7 @@ impl Verb {
         let key = parameter(query, "verb");
         let found = VERBS.iter().find(|it| it.1 == key).map(|it| it.0);
         found.ok_or_else(|| {
-            format!(
-                "invalid verb {key:?}: use one of {}",
-                VERBS.map(|it| it.1).join(", ")
-            )
+            format!("invalid verb {key:?}: use one of {}", VERBS.map(|it| it.1).join(", "))
         })
     }
 
@@ -130,14 +87,8 @@ impl Action {
 
     pub(crate) fn query(&self) -> String {
         let number = self.number.map(|it| it.to_string()).unwrap_or_default();
-        let pairs = [
-            ("verb", self.verb.key()),
-            ("name", &self.name),
-            ("number", &number),
-        ];
-        form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(pairs)
-            .finish()
+        let pairs = [("verb", self.verb.key()), ("name", &self.name), ("number", &number)];
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
     }
 
     /// The arguments of `swarmctl` that do the same.
@@ -176,9 +127,7 @@ impl Action {
 #[must_use]
 pub fn quote(word: &str) -> String {
     match !word.is_empty()
-        && word
-            .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"-_./:@".contains(&it))
+        && word.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_./:@".contains(&it))
     {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
@@ -192,11 +141,7 @@ mod tests {
     #[test]
     fn each_action_survives_its_query() {
         for (verb, ..) in VERBS {
-            let action = Action {
-                verb,
-                name: "a&b=ü".to_owned(),
-                number: Some(2),
-            };
+            let action = Action { verb, name: "a&b=ü".to_owned(), number: Some(2) };
             assert_eq!(Action::parse(&action.query()), Ok(action));
         }
     }
@@ -205,14 +150,8 @@ mod tests {
     fn queries_become_commands_or_errors() {
         for (query, expected) in [
             ("verb=scale&name=web&number=0", "service scale web=0"),
-            (
-                "verb=rollback&name=web&number=2",
-                "service rollback --to 2 web",
-            ),
-            (
-                "verb=secret-create&name=a';b",
-                r"secret create 'a'\'';b' FILE",
-            ),
+            ("verb=rollback&name=web&number=2", "service rollback --to 2 web"),
+            ("verb=secret-create&name=a';b", r"secret create 'a'\'';b' FILE"),
             ("verb=scale&name=web", "invalid number \"\""),
             ("verb=scale&name=web&number=-1", "invalid number \"-1\""),
             ("verb=drain", "a name is required"),

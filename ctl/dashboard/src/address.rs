@@ -33,10 +33,8 @@ pub(crate) enum Tab {
 
 impl Page {
     pub(crate) fn parse(path: &str) -> Self {
-        let decoded: Vec<_> = path
-            .split_terminator('/')
-            .map(|it| parameter(&format!("={it}"), ""))
-            .collect();
+        let decoded: Vec<_> =
+            path.split_terminator('/').map(|it| parameter(&format!("={it}"), "")).collect();
         let segments: Vec<_> = decoded.iter().map(String::as_str).collect();
         let (segments, tab) = match segments[..] {
             [_, _, "logs"] => (&segments[..2], Tab::Logs),
@@ -67,10 +65,7 @@ impl Page {
 
 /// The relative address of an object.
 pub(crate) fn of(kind: &str, name: &str) -> String {
-    format!(
-        "{kind}/{}",
-        form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>()
-    )
+    format!("{kind}/{}", form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>())
 }
 
 /// Empty if it is missing.
@@ -86,10 +81,7 @@ mod tests {
     #[test]
     fn any_label_names_a_stack() {
         for name in ["shop", "logs", "a/b?c#d", "a b+&=%ü"] {
-            assert_eq!(
-                Page::parse(&of("stacks", name)),
-                Page::Stack(name.to_owned(), Tab::Tasks)
-            );
+            assert_eq!(Page::parse(&of("stacks", name)), Page::Stack(name.to_owned(), Tab::Tasks));
         }
     }
 }

@@ -18,10 +18,8 @@ pub(crate) fn form(
 ) -> Markup {
     let (name, number) = (parameter(query, "name"), parameter(query, "number"));
     let node = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
-    let confirmed = planned
-        .as_ref()
-        .ok()
-        .map(|(_, it)| format!("{}&basis={}", it.query(), it.basis(swarm)));
+    let confirmed =
+        planned.as_ref().ok().map(|(_, it)| format!("{}&basis={}", it.query(), it.basis(swarm)));
     html! {
         form autocomplete="off" {
             h2 #action {
@@ -64,18 +62,14 @@ pub(crate) fn form(
 
 fn plan(plan: &ChangePlan) -> Markup {
     let count = |effect| plan.tasks.iter().filter(|it| it.effect == effect).count();
-    let tasks = table(
-        &["Task", "Effect", "Node"],
-        plan.tasks.iter().take(50),
-        |task| {
-            let effect = match task.effect {
-                TaskEffect::Start => badge(Tone::Good, "starts"),
-                TaskEffect::Stop => badge(Tone::Quiet, "stops"),
-                TaskEffect::Wait => badge(Tone::Warning, "waits"),
-            };
-            html! { tr { td { (task.name) } td { (effect) } td.wide { (task.node) " " (task.reason) } } }
-        },
-    );
+    let tasks = table(&["Task", "Effect", "Node"], plan.tasks.iter().take(50), |task| {
+        let effect = match task.effect {
+            TaskEffect::Start => badge(Tone::Good, "starts"),
+            TaskEffect::Stop => badge(Tone::Quiet, "stops"),
+            TaskEffect::Wait => badge(Tone::Warning, "waits"),
+        };
+        html! { tr { td { (task.name) } td { (effect) } td.wide { (task.node) " " (task.reason) } } }
+    });
     html! {
         (differences(&plan.objects))
         @for warning in &plan.warnings { p { (prose(warning)) } }

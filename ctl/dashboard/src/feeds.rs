@@ -54,17 +54,12 @@ pub(crate) struct Feeds {
 
 impl Feeds {
     pub(crate) fn new(filter: &str) -> Self {
-        Self {
-            filter: filter.trim().to_lowercase(),
-            ..Self::default()
-        }
+        Self { filter: filter.trim().to_lowercase(), ..Self::default() }
     }
 
     pub(crate) fn matches<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
         self.filter.is_empty()
-            || texts
-                .into_iter()
-                .any(|it| it.to_lowercase().contains(&self.filter))
+            || texts.into_iter().any(|it| it.to_lowercase().contains(&self.filter))
     }
 
     fn add_lines(&mut self, lines: Vec<LogLine>) {
@@ -76,9 +71,7 @@ impl Feeds {
                 line.line = [&line.line[..LINE_BYTES_MAX], "…".as_bytes()].concat();
             }
             self.line_count += 1;
-            let index = self
-                .lines
-                .partition_point(|(_, it)| it.timestamp <= line.timestamp);
+            let index = self.lines.partition_point(|(_, it)| it.timestamp <= line.timestamp);
             self.lines.insert(index, (self.line_count, line));
             if self.lines.len() > LINES_MAX {
                 self.lines.pop_front();
@@ -89,12 +82,8 @@ impl Feeds {
     fn add_events(&mut self, events: Vec<Event>) {
         for event in events {
             let words = [&event.kind.to_string(), &event.action, &event.id];
-            if self.matches(
-                words
-                    .into_iter()
-                    .chain(event.attributes.values())
-                    .map(String::as_str),
-            ) {
+            if self.matches(words.into_iter().chain(event.attributes.values()).map(String::as_str))
+            {
                 self.events.push_front(event);
                 self.events.truncate(LINES_MAX);
             }
@@ -117,11 +106,7 @@ impl Need {
             match self.read(source, feeds).await {
                 Ok(pause) => sleep(pause).await,
                 Err(problem) => {
-                    feeds
-                        .borrow_mut()
-                        .changed(&self)
-                        .problems
-                        .push((self.clone(), problem));
+                    feeds.borrow_mut().changed(&self).problems.push((self.clone(), problem));
                     sleep(retry_pause).await;
                     retry_pause = OTHER_MACHINE_PERIOD.min(2 * retry_pause);
                 }
@@ -150,18 +135,10 @@ impl Need {
                 changed().history = Some(history);
             }
             Self::Logs(of) => {
-                let since = feeds
-                    .borrow()
-                    .lines
-                    .back()
-                    .map_or(0, |(_, it)| it.timestamp.saturating_add(1));
+                let since =
+                    feeds.borrow().lines.back().map_or(0, |(_, it)| it.timestamp.saturating_add(1));
                 let tail = Some(feeds.borrow().tail);
-                let options = LogOptions {
-                    follow: true,
-                    tail,
-                    since,
-                    ..LogOptions::default()
-                };
+                let options = LogOptions { follow: true, tail, since, ..LogOptions::default() };
                 let mut feed = limited(backend.logs(of.clone(), options)).await?;
                 changed();
                 while let Some(lines) = feed.try_next().await? {
@@ -199,18 +176,7 @@ mod tests {
             ..LogLine::default()
         };
         feeds.add_lines((0..2000).rev().map(line).collect());
-        assert!(
-            feeds
-                .lines
-                .iter()
-                .map(|it| it.1.timestamp)
-                .eq((1400..2000).step_by(2))
-        );
-        assert!(
-            feeds
-                .lines
-                .iter()
-                .all(|it| it.1.line.ends_with("…".as_bytes()))
-        );
+        assert!(feeds.lines.iter().map(|it| it.1.timestamp).eq((1400..2000).step_by(2)));
+        assert!(feeds.lines.iter().all(|it| it.1.line.ends_with("…".as_bytes())));
     }
 }

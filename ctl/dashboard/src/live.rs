@@ -57,27 +57,14 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
         let is_new = !Rc::ptr_eq(&shown, &state.swarm);
         if is_new {
             let (needs, tasks) = with_view(source, &state, &page, &data, |it| {
-                (
-                    it.needs(),
-                    it.tasks().iter().filter(|task| it.swarm.runs(task)).count(),
-                )
+                (it.needs(), it.tasks().iter().filter(|task| it.swarm.runs(task)).count())
             });
-            let tasks = if matches!(page, Page::Container(_)) {
-                1
-            } else {
-                tasks.max(1)
-            };
-            data.tail = (if filter.is_empty() {
-                10 * LINES_MAX
-            } else {
-                SEARCHED_LINES
-            })
-            .div_ceil(tasks) as u64;
+            let tasks = if matches!(page, Page::Container(_)) { 1 } else { tasks.max(1) };
+            data.tail = (if filter.is_empty() { 10 * LINES_MAX } else { SEARCHED_LINES })
+                .div_ceil(tasks) as u64;
             for (need, supply) in running.extract_if(.., |(need, _)| !needs.contains(need)) {
                 supply.abort();
-                data.changed(&need)
-                    .machines
-                    .retain(|node, _| need != Need::Machine(*node));
+                data.changed(&need).machines.retain(|node, _| need != Need::Machine(*node));
             }
             for need in needs {
                 if running.iter().all(|(it, _)| *it != need) {
@@ -90,10 +77,8 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
         // This also advances the times on the page, and its banner.
         if sample_at <= Instant::now() {
             let keys = with_view(source, &state, &page, &data, |it| it.measured());
-            data.meter.sample(
-                |key| keys.as_ref().is_none_or(|it| it.contains(key)),
-                Timestamp::now(),
-            );
+            data.meter
+                .sample(|key| keys.as_ref().is_none_or(|it| it.contains(key)), Timestamp::now());
             (sample_at, data.has_changed) = (Instant::now() + meter::PERIOD / 2, true);
         }
         if is_new || (is_frame && data.has_changed) {

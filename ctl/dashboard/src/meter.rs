@@ -62,14 +62,7 @@ impl Meter {
             .nodes
             .get(&node)
             .map(|old| rates(&old.counters, &counters, at.since(old.at).max(PERIOD)));
-        self.nodes.insert(
-            node,
-            Reading {
-                at,
-                counters,
-                rates,
-            },
-        );
+        self.nodes.insert(node, Reading { at, counters, rates });
     }
 
     pub(crate) fn of_node(&self, node: NodeId) -> Option<Load> {
@@ -79,40 +72,25 @@ impl Meter {
     /// Adds the sum of the selected containers and services to the course.
     pub(crate) fn sample(&mut self, selects: impl Fn(&str) -> bool, now: Timestamp) {
         self.nodes.retain(|_, it| now.since(it.at) < AGE_MAX);
-        let mut rates = self
-            .nodes
-            .values()
-            .filter_map(|it| it.rates.as_ref())
-            .peekable();
-        self.latest = rates
-            .peek()
-            .is_some()
-            .then(|| sum(rates.flatten().filter(|it| selects(&it.0))));
+        let mut rates = self.nodes.values().filter_map(|it| it.rates.as_ref()).peekable();
+        self.latest =
+            rates.peek().is_some().then(|| sum(rates.flatten().filter(|it| selects(&it.0))));
         let Some(load) = self.latest else { return };
-        match self
-            .course
-            .last_mut()
-            .filter(|_| !self.samples.is_multiple_of(1 << self.merges))
-        {
+        match self.course.last_mut().filter(|_| !self.samples.is_multiple_of(1 << self.merges)) {
             Some((_, peak)) => *peak = peak.zip(load, f64::max),
             None => self.course.push((now, load)),
         }
         self.samples += 1;
         if self.course.len() == POINTS_MAX {
-            self.course = self
-                .course
-                .chunks(2)
-                .map(|it| (it[0].0, it[0].1.zip(it[1].1, f64::max)))
-                .collect();
+            self.course =
+                self.course.chunks(2).map(|it| (it[0].0, it[0].1.zip(it[1].1, f64::max))).collect();
             self.merges += 1;
         }
     }
 }
 
 fn sum<'a>(rates: impl Iterator<Item = &'a (String, Load)>) -> Load {
-    rates.fold(Load::default(), |sum, (_, load)| {
-        sum.zip(*load, |a, b| a + b)
-    })
+    rates.fold(Load::default(), |sum, (_, load)| sum.zip(*load, |a, b| a + b))
 }
 
 fn rates(
@@ -127,11 +105,7 @@ fn rates(
             / new.time.saturating_sub(old.time).max(1) as f64;
         (
             new.name.trim_start_matches('/').to_owned(),
-            Load {
-                cpus,
-                bytes: new.memory_bytes as f64,
-                ..Load::default()
-            },
+            Load { cpus, bytes: new.memory_bytes as f64, ..Load::default() },
         )
     });
     let services = new.requests.iter().map(|(id, new)| {
@@ -168,14 +142,8 @@ mod tests {
                 memory_bytes: u64::from(second == 5000),
                 ..ContainerStatistics::default()
             };
-            let requests = [(
-                "service".into(),
-                RoutedRequests {
-                    total: 10 * second,
-                    errors: second,
-                },
-            )]
-            .into();
+            let requests =
+                [("service".into(), RoutedRequests { total: 10 * second, errors: second })].into();
             meter.add(
                 None,
                 WatchStatisticsResponse {
@@ -188,15 +156,7 @@ mod tests {
         }
         assert_eq!(
             meter.course[0],
-            (
-                Timestamp::from_secs(2),
-                Load {
-                    cpus: 0.5,
-                    bytes: 0.0,
-                    requests: 10.0,
-                    errors: 1.0
-                }
-            )
+            (Timestamp::from_secs(2), Load { cpus: 0.5, bytes: 0.0, requests: 10.0, errors: 1.0 })
         );
         assert!(meter.course.len() < POINTS_MAX && meter.course.iter().any(|it| it.1.bytes > 0.0));
         meter.sample(|_| true, Timestamp::from_secs(90_000));

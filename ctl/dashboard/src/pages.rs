@@ -106,11 +106,9 @@ fn entry(page: &Page) -> &'static str {
 fn title(view: &View<'_>) -> String {
     match view.page {
         Page::Stack(name, _) | Page::Service(name, _) | Page::Container(name) => name.clone(),
-        Page::Node(id) => view
-            .swarm
-            .nodes
-            .get(id)
-            .map_or_else(|| id.to_string(), |it| it.node.hostname()),
+        Page::Node(id) => {
+            view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |it| it.node.hostname())
+        }
         page => entry(page).to_owned(),
     }
 }
@@ -158,40 +156,25 @@ fn content(view: &View<'_>) -> Option<Markup> {
             "A route gives a service a host name and HTTPS.",
             "service update --route-add shop.example.com web",
         ),
-        Page::Nodes => (
-            lists::nodes(view),
-            "Only managers know the nodes of a swarm.",
-            "init",
-        ),
-        Page::Containers => (
-            containers(view),
-            "Containers of all nodes appear here.",
-            "run -d --name web nginx",
-        ),
+        Page::Nodes => (lists::nodes(view), "Only managers know the nodes of a swarm.", "init"),
+        Page::Containers => {
+            (containers(view), "Containers of all nodes appear here.", "run -d --name web nginx")
+        }
         Page::Volumes => (
             machine::volumes(view),
             "A volume keeps data beyond its container.",
             "volume create data",
         ),
         Page::Contents => (
-            sections([
-                ("Secrets", lists::secrets(view)),
-                ("Configs", lists::configs(view)),
-            ]),
+            sections([("Secrets", lists::secrets(view)), ("Configs", lists::configs(view))]),
             "Secrets and configs are files for the tasks of a service.",
             "secret create password FILE",
         ),
         Page::Audit if view.swarm.is_reader => (None, "The audit log needs the role operator.", ""),
-        Page::Events | Page::Audit => (
-            streams::events(view),
-            "Entries of the last day appear here.",
-            "",
-        ),
-        Page::Search => (
-            search(view),
-            "Search for a name, ID, image, host or label.",
-            "",
-        ),
+        Page::Events | Page::Audit => {
+            (streams::events(view), "Entries of the last day appear here.", "")
+        }
+        Page::Search => (search(view), "Search for a name, ID, image, host or label.", ""),
     };
     Some(list(view, table, hint, example))
 }
@@ -222,11 +205,7 @@ fn containers(view: &View<'_>) -> Option<Markup> {
     sections([
         ("Tasks", lists::tasks(view)),
         (
-            if view.swarm.is_swarm() {
-                "Without a service"
-            } else {
-                "On this machine"
-            },
+            if view.swarm.is_swarm() { "Without a service" } else { "On this machine" },
             machine::containers(view),
         ),
     ])

@@ -64,11 +64,7 @@ pub(crate) fn prose(text: &str) -> Markup {
 
 /// Readers see nothing.
 pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str, number: Option<u64>) -> Markup {
-    let action = Action {
-        verb,
-        name: name.to_owned(),
-        number,
-    };
+    let action = Action { verb, name: name.to_owned(), number };
     html! {
         @if !swarm.is_reader {
             button.primary[verb == Verb::Promote] data-plan=(action.query()) { (verb.label()) }
@@ -87,11 +83,7 @@ pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
 }
 
 pub(crate) fn shell(swarm: &Snapshot, container: &str) -> Markup {
-    let line = format!(
-        "{} exec -it {} sh",
-        swarm.program,
-        crate::action::quote(container)
-    );
+    let line = format!("{} exec -it {} sh", swarm.program, crate::action::quote(container));
     html! { @if !swarm.is_reader { button.small data-copy=(line) title=(line) { "Copy exec" } } }
 }
 

@@ -59,14 +59,9 @@ impl Server {
     /// Reads the swarm once, and listens. Port 0 selects a free one.
     pub async fn bind(port: u16, backend: Box<dyn Backend>) -> Result<Self, String> {
         let failed = |error| format!("cannot listen on 127.0.0.1:{port}: {error}");
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-            .await
-            .map_err(failed)?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
         Ok(Self {
-            access: listener
-                .local_addr()
-                .and_then(|it| Access::new(it.port()))
-                .map_err(failed)?,
+            access: listener.local_addr().and_then(|it| Access::new(it.port())).map_err(failed)?,
             listener,
             source: Rc::new(Source::new(backend).await?),
             streams: RefCell::default(),
@@ -85,8 +80,7 @@ impl Server {
 
     async fn accept(&self) {
         let (mut connections, mut http) = (FuturesUnordered::new(), http1::Builder::new());
-        http.timer(TokioTimer::new())
-            .header_read_timeout(HEADERS_MAX);
+        http.timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
         loop {
             let accepted = tokio::select! {
                 accepted = self.listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
@@ -104,22 +98,16 @@ impl Server {
     async fn respond(&self, request: Request<Incoming>) -> Response {
         let (request, body) = request.into_parts();
         let (query, base) = (request.uri.query().unwrap_or_default(), &self.access.base);
-        let path = match self
-            .access
-            .check(&request.method, &request.uri, &request.headers)
-        {
+        let path = match self.access.check(&request.method, &request.uri, &request.headers) {
             Verdict::Permitted(path) => path,
             Verdict::Refused(reason) => return text(403, reason),
             Verdict::Login => {
                 // After a link from elsewhere, a redirect would be requested without the strict cookie.
-                let head = match request
-                    .headers
-                    .get("sec-fetch-site")
-                    .is_some_and(|it| it != "none")
-                {
-                    true => head(200, "text/html").header("refresh", format!("0; url={base}")),
-                    false => head(303, "text/html").header("location", base),
-                };
+                let head =
+                    match request.headers.get("sec-fetch-site").is_some_and(|it| it != "none") {
+                        true => head(200, "text/html").header("refresh", format!("0; url={base}")),
+                        false => head(303, "text/html").header("location", base),
+                    };
                 return whole(
                     head.header("set-cookie", self.access.cookie()),
                     "<link rel=icon href=\"".to_owned() + base + "icon.svg\">",
@@ -130,14 +118,12 @@ impl Server {
             (&Method::GET, "style.css") => {
                 whole(head(200, "text/css"), include_str!("../assets/style.css"))
             }
-            (&Method::GET, "script.js") => whole(
-                head(200, "text/javascript"),
-                include_str!("../assets/script.js"),
-            ),
-            (&Method::GET, "icon.svg") => whole(
-                head(200, "image/svg+xml"),
-                include_str!("../assets/icon.svg"),
-            ),
+            (&Method::GET, "script.js") => {
+                whole(head(200, "text/javascript"), include_str!("../assets/script.js"))
+            }
+            (&Method::GET, "icon.svg") => {
+                whole(head(200, "image/svg+xml"), include_str!("../assets/icon.svg"))
+            }
             (&Method::GET, _) => match path.strip_prefix("live/") {
                 Some(path) => self.stream(Page::parse(path), parameter(query, "q")),
                 None => {
@@ -150,19 +136,16 @@ impl Server {
                     html(if page == Page::Missing { 404 } else { 200 }, &document)
                 }
             },
-            (&Method::POST, "plan" | "apply" | "examine") => self
-                .act(path, query, body)
-                .await
-                .unwrap_or_else(|error| text(400, &error)),
+            (&Method::POST, "plan" | "apply" | "examine") => {
+                self.act(path, query, body).await.unwrap_or_else(|error| text(400, &error))
+            }
             _ => text(405, "Pages need GET, and actions POST."),
         }
     }
 
     async fn act(&self, path: &str, query: &str, body: Incoming) -> Result<Response, String> {
-        let (swarm, backend) = (
-            self.source.subscribe().await.borrow().swarm.clone(),
-            &self.source.backend,
-        );
+        let (swarm, backend) =
+            (self.source.subscribe().await.borrow().swarm.clone(), &self.source.backend);
         match path {
             "examine" => self.source.examine().await,
             "plan" => {
@@ -212,12 +195,10 @@ impl Server {
                 _ = displaced => {}
             }
         };
-        let events = updates
-            .take_until(running)
-            .chain(stream::iter(["event: pause\ndata:\n\n".to_owned()]));
-        head(200, "text/event-stream").body(StreamBody::new(
-            events.map(|it| Ok(Frame::data(it.into()))).boxed_local(),
-        ))
+        let events =
+            updates.take_until(running).chain(stream::iter(["event: pause\ndata:\n\n".to_owned()]));
+        head(200, "text/event-stream")
+            .body(StreamBody::new(events.map(|it| Ok(Frame::data(it.into()))).boxed_local()))
     }
 }
 
@@ -232,9 +213,7 @@ fn head(status: u16, kind: &str) -> Builder {
 }
 
 fn whole(head: Builder, body: impl Into<Bytes>) -> Response {
-    head.body(StreamBody::new(
-        stream::iter([Ok(Frame::data(body.into()))]).boxed_local(),
-    ))
+    head.body(StreamBody::new(stream::iter([Ok(Frame::data(body.into()))]).boxed_local()))
 }
 
 fn text(status: u16, text: &str) -> Response {
@@ -243,8 +222,5 @@ fn text(status: u16, text: &str) -> Response {
 
 /// Templates escape markup, and this escapes control characters and marks of the reading direction.
 fn html(status: u16, markup: &Markup) -> Response {
-    whole(
-        head(status, "text/html"),
-        escape::text(&markup.0).into_owned(),
-    )
+    whole(head(status, "text/html"), escape::text(&markup.0).into_owned())
 }

@@ -80,11 +80,7 @@ impl ServiceView {
     }
 
     pub(crate) fn stack(&self) -> Option<&str> {
-        self.service
-            .spec
-            .labels
-            .get(STACK_LABEL)
-            .map(String::as_str)
+        self.service.spec.labels.get(STACK_LABEL).map(String::as_str)
     }
 }
 
@@ -97,12 +93,9 @@ impl NodeView {
 impl Snapshot {
     /// Orders by name, and tasks that have ended last.
     pub(crate) fn sort(&mut self) {
-        self.services
-            .sort_by(|a, b| natural::order(a.name(), b.name()));
-        self.secrets
-            .sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
-        self.configs
-            .sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+        self.services.sort_by(|a, b| natural::order(a.name(), b.name()));
+        self.secrets.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+        self.configs.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
         self.tasks.sort_by_cached_key(|it| {
             (
                 it.status.state.is_terminal(),
@@ -134,9 +127,7 @@ impl Snapshot {
     /// Whether its last status is all that is known, because its node is down.
     pub(crate) fn is_lost(&self, task: &Task) -> bool {
         !task.status.state.is_terminal()
-            && self
-                .node_of(task)
-                .is_some_and(|it| it.node.status.state == NodeState::Down)
+            && self.node_of(task).is_some_and(|it| it.node.status.state == NodeState::Down)
     }
 
     pub(crate) fn runs(&self, task: &Task) -> bool {

@@ -92,12 +92,7 @@ impl Source {
     async fn examine_on_request(&self) {
         loop {
             self.wants_examination.notified().await;
-            let last = self
-                .examination
-                .borrow()
-                .as_ref()
-                .filter(|it| it.1.is_ok())
-                .map(|it| it.0);
+            let last = self.examination.borrow().as_ref().filter(|it| it.1.is_ok()).map(|it| it.0);
             if last.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
                 self.examine().await;
             }

@@ -27,9 +27,7 @@ impl<'a> View<'a> {
     /// Whether the filter selects an object with these texts and labels.
     pub(crate) fn shows(&self, texts: &[&str], labels: &Labels) -> bool {
         self.feeds.matches(texts.iter().copied())
-            || labels
-                .iter()
-                .any(|(key, value)| self.feeds.matches([&*format!("{key}={value}")]))
+            || labels.iter().any(|(key, value)| self.feeds.matches([&*format!("{key}={value}")]))
     }
 
     pub(crate) fn services(&self) -> Vec<&'a ServiceView> {
@@ -56,17 +54,8 @@ impl<'a> View<'a> {
         match self.page {
             Page::Container(name) => Some([name.clone()].into()),
             Page::Service(..) | Page::Stack(..) => {
-                let services = self
-                    .services()
-                    .into_iter()
-                    .map(|it| it.service.id.to_string());
-                Some(
-                    self.tasks()
-                        .into_iter()
-                        .map(Task::container_name)
-                        .chain(services)
-                        .collect(),
-                )
+                let services = self.services().into_iter().map(|it| it.service.id.to_string());
+                Some(self.tasks().into_iter().map(Task::container_name).chain(services).collect())
             }
             _ => None,
         }
@@ -74,10 +63,7 @@ impl<'a> View<'a> {
 
     /// The nodes with its proxies and tasks, in this order.
     pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
-        let is_routed = self
-            .services()
-            .iter()
-            .any(|it| it.service.spec.has_routes());
+        let is_routed = self.services().iter().any(|it| it.service.spec.has_routes());
         let busy: BTreeSet<_> = self
             .tasks()
             .iter()
@@ -85,9 +71,8 @@ impl<'a> View<'a> {
             .filter_map(|it| it.node_id)
             .collect();
         let ready = self.swarm.nodes.values().filter(|it| it.is_ready());
-        let mut nodes: Vec<_> = ready
-            .filter(|it| (is_routed && it.has_proxy) || busy.contains(&it.node.id))
-            .collect();
+        let mut nodes: Vec<_> =
+            ready.filter(|it| (is_routed && it.has_proxy) || busy.contains(&it.node.id)).collect();
         nodes.sort_by_key(|it| !it.has_proxy);
         nodes.iter().map(|it| it.node.id).collect()
     }
@@ -98,25 +83,18 @@ impl<'a> View<'a> {
 
     pub(crate) fn needs(&self) -> Vec<Need> {
         let swarm = self.swarm;
-        let ready = swarm
-            .nodes
-            .values()
-            .filter(|it| it.is_ready())
-            .map(|it| Some(it.node.id));
+        let ready = swarm.nodes.values().filter(|it| it.is_ready()).map(|it| Some(it.node.id));
         let machine = |node: Option<NodeId>| Need::Machine(node.filter(|_| node != swarm.own_node));
         let history = |of| {
             vec![Need::History(
                 of,
-                self.services()
-                    .iter()
-                    .map(|it| it.service.meta.version.index)
-                    .sum(),
+                self.services().iter().map(|it| it.service.meta.version.index).sum(),
             )]
         };
         let mut needs = match self.page {
-            Page::Events | Page::Audit => vec![Need::Events {
-                is_audit: *self.page == Page::Audit,
-            }],
+            Page::Events | Page::Audit => {
+                vec![Need::Events { is_audit: *self.page == Page::Audit }]
+            }
             Page::Container(name) => vec![
                 Need::Machine(None),
                 Need::Statistics(None),
@@ -126,14 +104,12 @@ impl<'a> View<'a> {
                 vec![Need::Machine(None), Need::Statistics(None)]
             }
             _ if !swarm.is_swarm() => vec![Need::Machine(None)],
-            Page::Overview if !self.is_large() => ready
-                .map(Need::Statistics)
-                .chain([Need::Examination])
-                .collect(),
-            Page::Containers | Page::Search => ready
-                .filter(|it| !self.is_large() || *it == swarm.own_node)
-                .map(machine)
-                .collect(),
+            Page::Overview if !self.is_large() => {
+                ready.map(Need::Statistics).chain([Need::Examination]).collect()
+            }
+            Page::Containers | Page::Search => {
+                ready.filter(|it| !self.is_large() || *it == swarm.own_node).map(machine).collect()
+            }
             Page::Node(id) => ready
                 .filter(|it| *it == Some(*id))
                 .flat_map(|it| [Need::Statistics(it), machine(it)])
@@ -143,10 +119,7 @@ impl<'a> View<'a> {
             Page::Stack(name, Tab::History) => history(Of::Stack(name.clone())),
             Page::Service(_, Tab::Logs) | Page::Stack(_, Tab::Logs) => {
                 vec![Need::Logs(LogSource::Services(
-                    self.services()
-                        .iter()
-                        .map(|it| it.service.id.to_string())
-                        .collect(),
+                    self.services().iter().map(|it| it.service.id.to_string()).collect(),
                 ))]
             }
             Page::Service(..) | Page::Stack(..) => self

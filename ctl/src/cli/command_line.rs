@@ -82,10 +82,9 @@ fn is_boolean(argument: &Arg) -> bool {
 /// Replaces suggestions that are only similar words by advice about what Docker calls so.
 fn explain(mut error: Error, arguments: &[OsString]) -> Error {
     let (given, suggested) = match error.kind() {
-        ErrorKind::InvalidSubcommand => (
-            ContextKind::InvalidSubcommand,
-            ContextKind::SuggestedSubcommand,
-        ),
+        ErrorKind::InvalidSubcommand => {
+            (ContextKind::InvalidSubcommand, ContextKind::SuggestedSubcommand)
+        }
         ErrorKind::UnknownArgument => (ContextKind::InvalidArg, ContextKind::SuggestedArg),
         ErrorKind::InvalidValue => (ContextKind::InvalidValue, ContextKind::SuggestedValue),
         _ => return error,
@@ -150,11 +149,7 @@ mod tests {
 
     #[test]
     fn commands_for_containers_are_parsed_as_in_the_whole_program() {
-        for line in [
-            "run --rm=true -e A=1 -e B web sh -c x",
-            "ps -a --stale",
-            "exec -it c sh",
-        ] {
+        for line in ["run --rm=true -e A=1 -e B web sh -c x", "ps -a --stale", "exec -it c sh"] {
             let words = format!("swarmctl {line}");
             let words: Vec<_> = words.split(' ').map(OsString::from).collect();
             let whole = with_boolean_values(Cli::command()).try_get_matches_from(&words);
@@ -200,9 +195,7 @@ mod tests {
         let mut parser = with_boolean_values(Cli::command());
         check(&mut parser, &Cli::command(), "swarmctl", &mut count);
         assert!(count > 50, "only {count} flags were found");
-        let error = parse("service update -d=maybe web")
-            .unwrap_err()
-            .to_string();
+        let error = parse("service update -d=maybe web").unwrap_err().to_string();
         assert!(error.contains("it must be true or false"), "{error}");
     }
 
@@ -211,34 +204,19 @@ mod tests {
         for (line, expected) in [
             ("run --limit-memory 1g web", "tip: use '--memory'"),
             ("run --host a:b web", "tip: use '--add-host'"),
-            (
-                "checkpoint ls",
-                "tip: there is no equivalent of 'docker checkpoint'",
-            ),
+            ("checkpoint ls", "tip: there is no equivalent of 'docker checkpoint'"),
             ("buildx bake", "tip: use 'swarmctl compose build'"),
             ("compose watch", "tip: use 'docker compose'"),
             ("compose up --menu", "DOCKER_HOST=unix://"),
             ("nde ls", "tip: a similar subcommand exists: 'node'"),
-            (
-                "service create --memory 1g web",
-                "tip: use '--limit-memory'",
-            ),
+            ("service create --memory 1g web", "tip: use '--limit-memory'"),
             ("service create -m 1g web", "tip: use '--limit-memory'"),
             ("service create --cpus=2 web", "tip: use '--limit-cpu'"),
-            (
-                "service create --restart always web",
-                "tip: use '--restart-condition'",
-            ),
-            (
-                "service update --publish 80:80 web",
-                "tip: use '--publish-add'",
-            ),
+            ("service create --restart always web", "tip: use '--restart-condition'"),
+            ("service update --publish 80:80 web", "tip: use '--publish-add'"),
             ("service update -e A=1 web", "tip: use '--env-add'"),
             ("service update --add-host a:b web", "tip: use '--host-add'"),
-            (
-                "service create --replica 2 web",
-                "tip: a similar argument exists: '--replicas'",
-            ),
+            ("service create --replica 2 web", "tip: a similar argument exists: '--replicas'"),
         ] {
             let error = parse(line).unwrap_err().to_string();
             assert!(error.contains(expected), "{line}: {error}");
@@ -268,11 +246,7 @@ mod tests {
     fn every_wait_has_a_timeout() {
         fn check(command: &Command) {
             let has = |name: &str| command.get_arguments().any(|flag| flag.get_id() == name);
-            assert!(
-                !has("wait") || has("wait_timeout"),
-                "{}",
-                command.get_name()
-            );
+            assert!(!has("wait") || has("wait_timeout"), "{}", command.get_name());
             command.get_subcommands().for_each(check);
         }
         check(&Cli::command());
@@ -283,19 +257,13 @@ mod tests {
         for line in ["swarmctl", "swarmctl -h", "swarmctl --help"] {
             let words: Vec<_> = line.split(' ').map(OsString::from).collect();
             let help = parse_from(&words).unwrap_err().to_string();
-            assert!(
-                help.contains("<COMMAND>\n\nCommon Commands:\n  run "),
-                "{line}: {help}"
-            );
+            assert!(help.contains("<COMMAND>\n\nCommon Commands:\n  run "), "{line}: {help}");
         }
     }
 
     #[test]
     fn help_shows_boolean_flags_without_a_value() {
         let help = parse("node rm --help").unwrap_err().to_string();
-        assert!(
-            help.contains("--force") && !help.contains("--force["),
-            "{help}"
-        );
+        assert!(help.contains("--force") && !help.contains("--force["), "{help}");
     }
 }

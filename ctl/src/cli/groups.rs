@@ -22,14 +22,8 @@ const GROUPS: [(&str, &str); 6] = [
         "attach commit cp create diff export kill pause port port-forward rename restart rm start \
          stats stop top unpause wait",
     ),
-    (
-        "Image Commands",
-        "history import load login logout rmi save search tag",
-    ),
-    (
-        "Diagnostic Commands",
-        "dashboard debug docker-check doctor events inspect version",
-    ),
+    ("Image Commands", "history import load login logout rmi save search tag"),
+    ("Diagnostic Commands", "dashboard debug docker-check doctor events inspect version"),
 ];
 
 /// Replaces the help text of the program, because clap lists all commands under one heading.
@@ -67,9 +61,7 @@ mod tests {
     #[test]
     fn every_command_is_in_one_group() {
         let program = Cli::command();
-        let visible = program
-            .get_subcommands()
-            .filter(|command| !command.is_hide_set());
+        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut commands: Vec<&str> = visible.map(Command::get_name).collect();
         let grouped = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
         let mut grouped: Vec<&str> = grouped.collect();

@@ -66,11 +66,7 @@ pub(crate) fn command(word: &str) -> Option<String> {
 
 /// Returns advice for an unknown flag of `command`.
 pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
-    let has = |name: &str| {
-        command
-            .get_arguments()
-            .any(|it| it.get_long() == Some(name))
-    };
+    let has = |name: &str| command.get_arguments().any(|it| it.get_long() == Some(name));
     // `docker update` changes containers.
     let is_of_containers = FLAGS.iter().any(|(known, _)| *known == flag);
     if is_of_containers && command.get_name() == "update" && has("task-history-limit") {
@@ -84,9 +80,7 @@ pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
     let of_services = FLAGS.iter().find(|(known, _)| *known == flag);
     let of_services = of_services.map_or(flag, |(_, equivalent)| equivalent);
     let of_run = FLAGS.iter().find(|(_, known)| *known == flag);
-    let equivalents = [of_services]
-        .into_iter()
-        .chain(of_run.map(|(name, _)| *name));
+    let equivalents = [of_services].into_iter().chain(of_run.map(|(name, _)| *name));
     let mut advice = equivalents.filter_map(|equivalent| {
         let (name, value) = equivalent.split_once(' ').unwrap_or((equivalent, ""));
         let name = name.strip_prefix("--")?;
@@ -119,11 +113,7 @@ mod tests {
         let root = Cli::command();
         for (word, equivalent) in COMMANDS {
             let mut command = &root;
-            for name in equivalent
-                .split(' ')
-                .take(2)
-                .filter(|name| !name.is_empty())
-            {
+            for name in equivalent.split(' ').take(2).filter(|name| !name.is_empty()) {
                 let next = command.find_subcommand(name);
                 command = next.unwrap_or_else(|| panic!("{word}: {equivalent} does not exist"));
             }
@@ -132,16 +122,10 @@ mod tests {
         let create = service.find_subcommand("create").unwrap();
         for (word, equivalent) in FLAGS {
             let advice = flag(word, create).unwrap_or_default();
-            assert!(
-                advice.contains(equivalent),
-                "{word}: {equivalent} does not exist"
-            );
+            assert!(advice.contains(equivalent), "{word}: {equivalent} does not exist");
         }
         let container = root.find_subcommand("container").unwrap();
-        let advice = flag(
-            "--network-send-bps",
-            container.find_subcommand("update").unwrap(),
-        );
+        let advice = flag("--network-send-bps", container.find_subcommand("update").unwrap());
         assert!(advice.unwrap().contains("run a new one"));
     }
 }

@@ -127,22 +127,12 @@ impl Create {
         let content = file::encode(&header, &state);
         drop(state);
         let size = if self.images {
-            Box::pin(images::write(
-                &path,
-                &content,
-                &header.cluster_id,
-                key,
-                parts,
-            ))
-            .await?
+            Box::pin(images::write(&path, &content, &header.cluster_id, key, parts)).await?
         } else {
             let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key);
             let encrypted = encrypted.map_err(|error| file::unusable(&path, &error))?;
             let written = files::replace(&path, &encrypted);
-            written.map_err(|source| Error::File {
-                path: path.clone(),
-                source,
-            })?;
+            written.map_err(|source| Error::File { path: path.clone(), source })?;
             encrypted.len() as u64
         };
         let size = human::size(size);
@@ -186,9 +176,8 @@ async fn download(
 /// The content of a backup in one line.
 fn summary(header: &BackupHeader) -> String {
     let images = header.images.as_ref();
-    let images = images.map_or_else(String::new, |images| {
-        human::count(images.count, "image") + ", "
-    });
+    let images =
+        images.map_or_else(String::new, |images| human::count(images.count, "image") + ", ");
     format!(
         "swarm {} with {}, {images}{}, {}, {} and {}",
         header.cluster_id,

@@ -48,11 +48,7 @@ impl Build {
         }
         let connection = host.connect().await?;
         let built = Box::pin(self.build(&connection, &files)).await?;
-        if self.check {
-            Ok(())
-        } else {
-            self.done(&built)
-        }
+        if self.check { Ok(()) } else { self.done(&built) }
     }
 
     /// Runs the build, and shows its progress.
@@ -69,15 +65,8 @@ impl Build {
         let mut builds = connection.builds(node.as_deref())?;
         // The queue is empty.
         send(&requests, Request::Start(start)).await;
-        let mut responses = builds
-            .build(ReceiverStream::new(stream))
-            .await?
-            .into_inner();
-        let mode = if self.quiet {
-            ProgressMode::Quiet
-        } else {
-            self.progress
-        };
+        let mut responses = builds.build(ReceiverStream::new(stream)).await?.into_inner();
+        let mode = if self.quiet { ProgressMode::Quiet } else { self.progress };
         let mut progress = Progress::new(mode, files, self.check);
         let (questions, asked) = mpsc::channel(QUEUE_MAX);
         let mut answering = Box::pin(Answers::new(requests, connection, files, self)?.run(asked));
@@ -150,14 +139,8 @@ async fn shell(mut builds: Builds, key: String) -> Result<(), Error> {
     let options = SessionOptions {
         has_input: true,
         has_terminal: has_terminal(),
-        detach_keys: "ctrl-p,ctrl-q"
-            .parse::<DetachKeys>()
-            .map_err(Error::Usage)?,
+        detach_keys: "ctrl-p,ctrl-q".parse::<DetachKeys>().map_err(Error::Usage)?,
         forwards_signals: true,
     };
-    Session::shell(&mut builds, &key, options)
-        .await?
-        .run()
-        .await
-        .map(drop)
+    Session::shell(&mut builds, &key, options).await?.run().await.map(drop)
 }

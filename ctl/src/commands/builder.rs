@@ -21,11 +21,8 @@ const NAME: &str = "default";
 /// The driver that builds in the daemon and stores images there.
 const DRIVER: &str = "docker";
 
-const COLUMNS: [Column; 3] = [
-    shown("Name", "NAME"),
-    shown("DriverEndpoint", "DRIVER"),
-    shown("Status", "STATUS"),
-];
+const COLUMNS: [Column; 3] =
+    [shown("Name", "NAME"), shown("DriverEndpoint", "DRIVER"), shown("Status", "STATUS")];
 
 /// The subcommands of `swarmctl builder`.
 #[derive(Debug, Subcommand)]
@@ -106,12 +103,7 @@ impl Prune {
         let since = selection::prune::until(times, Timestamp::now())?;
         let request = PruneRequest {
             kept_since: since.map(|time| time.0),
-            kept_bytes: self
-                .keep_storage
-                .iter()
-                .copied()
-                .max()
-                .filter(|bytes| *bytes > 0),
+            kept_bytes: self.keep_storage.iter().copied().max().filter(|bytes| *bytes > 0),
         };
         if !self.flags.confirm("This will remove the build cache.")? {
             return Ok(());
@@ -215,11 +207,6 @@ impl Ls {
         // The builder runs whenever its daemon responds.
         version::of_server(&host.connect().await?).await?;
         let cells = [NAME.into(), DRIVER.into(), "running".into()];
-        print_list(
-            &COLUMNS,
-            vec![row(&COLUMNS, cells)],
-            self.format.as_ref(),
-            false,
-        )
+        print_list(&COLUMNS, vec![row(&COLUMNS, cells)], self.format.as_ref(), false)
     }
 }

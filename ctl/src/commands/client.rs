@@ -93,10 +93,7 @@ const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
     let mut builder = std::fs::DirBuilder::new();
     let created = builder.recursive(true).mode(0o700).create(dir);
-    created.map_err(|source| Error::File {
-        path: dir.to_owned(),
-        source,
-    })?;
+    created.map_err(|source| Error::File { path: dir.to_owned(), source })?;
     for (index, content) in contents.into_iter().enumerate() {
         let path = dir.join(DOCKER_FILES[index]);
         if let Err(source) = write_new(&path, content.as_bytes()) {
@@ -106,10 +103,7 @@ fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
             return Err(Error::File { path, source });
         }
     }
-    output::note(format!(
-        "Written to {}. The file key.pem contains a private key.",
-        dir.display()
-    ));
+    output::note(format!("Written to {}. The file key.pem contains a private key.", dir.display()));
     Ok(())
 }
 
@@ -118,10 +112,9 @@ impl Create {
         let file = self.output;
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
         let (files, advice) = match &self.docker_certs {
-            Some(dir) => (
-                DOCKER_FILES.map(|name| dir.join(name)).to_vec(),
-                "use another directory",
-            ),
+            Some(dir) => {
+                (DOCKER_FILES.map(|name| dir.join(name)).to_vec(), "use another directory")
+            }
             None => (vec![file.clone()], "use --output to write another file"),
         };
         if let Some(file) = files.iter().find(|file| file.exists()) {
@@ -204,13 +197,7 @@ impl Ls {
                 false => "expired".to_owned(),
             };
             let created = human::ago(now, client.created_at);
-            let values = [
-                view.id,
-                client.name,
-                client.role.to_string(),
-                created,
-                expires,
-            ];
+            let values = [view.id, client.name, client.role.to_string(), created, expires];
             rows.push(row(&COLUMNS, values.map(Value::from)));
         }
         print_list(&COLUMNS, rows, self.format.as_ref(), self.quiet)

@@ -21,20 +21,10 @@ pub(crate) struct Commit {
     #[arg(value_name = "CONTAINER")]
     container: String,
     /// Image name
-    #[arg(
-        value_name = "REPOSITORY[:TAG]",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(value_name = "REPOSITORY[:TAG]", default_value = "", hide_default_value = true)]
     image: String,
     /// Author (e.g., "John Hannibal Smith <hannibal@a-team.com>")
-    #[arg(
-        short,
-        long,
-        value_name = "TEXT",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     author: String,
     #[command(flatten)]
     changes: ChangeFlags,

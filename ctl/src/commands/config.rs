@@ -47,11 +47,7 @@ impl Create {
             data: content::read(&self.file)?,
         };
         let connection = host.connect().await?;
-        let response = connection
-            .control()
-            .create_config(request)
-            .await?
-            .into_inner();
+        let response = connection.control().create_config(request).await?.into_inner();
         Ok(output::line(response.config.unwrap_or_default().id)?)
     }
 }

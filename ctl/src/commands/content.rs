@@ -61,9 +61,7 @@ impl RestartFlags {
 
     fn selection(&self) -> Option<ServiceSelection> {
         let is_limited = self.no_restart || self.has_services();
-        is_limited.then(|| ServiceSelection {
-            keys: self.services.clone(),
-        })
+        is_limited.then(|| ServiceSelection { keys: self.services.clone() })
     }
 
     /// Lists the services that an update restarts. Prompts for confirmation on a terminal.
@@ -71,11 +69,8 @@ impl RestartFlags {
         if self.no_restart {
             return Ok(true);
         }
-        let names = if self.has_services() {
-            self.services.clone()
-        } else {
-            users(connection, id).await?
-        };
+        let names =
+            if self.has_services() { self.services.clone() } else { users(connection, id).await? };
         if names.is_empty() {
             return Ok(true);
         }
@@ -116,19 +111,14 @@ pub(crate) fn template_driver(text: &str) -> Result<bool, String> {
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     let mut content = vec![];
     let read = if path == Path::new("-") {
-        std::io::stdin()
-            .take(FILE_BYTES_MAX)
-            .read_to_end(&mut content)
+        std::io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut content)
     } else {
         let file = std::fs::File::open(path);
         file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content))
     };
     match read {
         Ok(_) => Ok(content),
-        Err(source) => Err(Error::File {
-            path: path.to_owned(),
-            source,
-        }),
+        Err(source) => Err(Error::File { path: path.to_owned(), source }),
     }
 }
 
@@ -184,11 +174,7 @@ fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     for version in &content.versions {
         put(format!(" {}\t\t\t{}", version.number, version.created_at));
     }
-    if let Some(newest) = content
-        .versions
-        .last()
-        .filter(|version| !version.data.is_empty())
-    {
+    if let Some(newest) = content.versions.last().filter(|version| !version.data.is_empty()) {
         let data = String::from_utf8_lossy(newest.data.bytes());
         text.push_str(&format!("Data:\n{data}\n"));
     }
@@ -217,11 +203,8 @@ fn show<Id: ContentKind>(
 fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<Row> {
     contents.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
     let columns = |content: &Content<Id>| {
-        let numbers: Vec<String> = content
-            .versions
-            .iter()
-            .map(|version| version.number.to_string())
-            .collect();
+        let numbers: Vec<String> =
+            content.versions.iter().map(|version| version.number.to_string()).collect();
         row(
             &COLUMNS,
             [
@@ -309,19 +292,12 @@ mod tests {
 
     #[test]
     fn secret_object_has_versions_without_content() {
-        let version = ContentVersion {
-            number: 3,
-            created_at: Timestamp(0),
-            data: SecretBytes::default(),
-        };
+        let version =
+            ContentVersion { number: 3, created_at: Timestamp(0), data: SecretBytes::default() };
         let secret = Secret {
             id: SecretId::from_number(1),
             meta: Meta::default(),
-            spec: SecretSpec {
-                name: "db".into(),
-                templated: true,
-                ..SecretSpec::default()
-            },
+            spec: SecretSpec { name: "db".into(), templated: true, ..SecretSpec::default() },
             versions: vec![version],
         };
         let object = object(&secret);

@@ -156,10 +156,7 @@ fn address(text: &str) -> Result<String, String> {
 
 fn text(path: Option<&Path>) -> Result<String, Error> {
     let path = path.unwrap_or(Path::new(""));
-    read_bounded(path).map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })
+    read_bounded(path).map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
 const COLUMNS: [Column; 7] = [
@@ -201,19 +198,9 @@ impl Ls {
                     let role = identity.map(|it| it.role.to_string()).unwrap_or_default();
                     let expires = identity.map(|it| it.cert_not_after.to_string());
                     let endpoint = document.address();
-                    (
-                        role,
-                        expires.unwrap_or_default(),
-                        endpoint,
-                        document.description,
-                    )
+                    (role, expires.unwrap_or_default(), endpoint, document.description)
                 }
-                Err(error) => (
-                    String::new(),
-                    String::new(),
-                    String::new(),
-                    error.to_string(),
-                ),
+                Err(error) => (String::new(), String::new(), String::new(), error.to_string()),
             };
             let values = [
                 format!("{name}{mark}").into(),
@@ -333,9 +320,7 @@ pub(crate) struct Export {
 impl Export {
     fn run(self, store: &ContextStore) -> Result<(), Error> {
         let document = store.read(&self.name)?;
-        let file = self
-            .file
-            .unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
+        let file = self.file.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
         save(&document, &file)
     }
 }
@@ -345,14 +330,9 @@ pub(crate) fn save(document: &Document, file: &Path) -> Result<(), Error> {
     if file == Path::new("-") {
         return Ok(output::write(&document.text())?);
     }
-    write_new(file, document.text().as_bytes()).map_err(|source| Error::File {
-        path: file.to_owned(),
-        source,
-    })?;
-    output::note(format!(
-        "Written to {}. The file contains a private key.",
-        file.display()
-    ));
+    write_new(file, document.text().as_bytes())
+        .map_err(|source| Error::File { path: file.to_owned(), source })?;
+    output::note(format!("Written to {}. The file contains a private key.", file.display()));
     Ok(())
 }
 
@@ -377,10 +357,7 @@ impl Import {
         } else {
             read_bounded(&self.file)
         };
-        let text = read.map_err(|source| Error::File {
-            path: self.file,
-            source,
-        })?;
+        let text = read.map_err(|source| Error::File { path: self.file, source })?;
         let mut document = Document::parse(&text)?;
         document.name = self.name;
         store.create(&document)?;

@@ -92,10 +92,9 @@ impl Cp {
             target.map_err(|problem| Error::Failed(format!("{destination}: {problem}")))?;
         let source = match &source {
             Location::Stream => Source::Stdin,
-            Location::Local(path) => Source::Local {
-                file: local::open(path, self.follow_link)?,
-                name: target.name,
-            },
+            Location::Local(path) => {
+                Source::Local { file: local::open(path, self.follow_link)?, name: target.name }
+            }
             Location::Container { key, path } => Source::Container {
                 client: connection.container(key)?,
                 path: path.clone(),
@@ -105,10 +104,9 @@ impl Cp {
         };
         let sink = match &destination {
             Location::Stream => Sink::Stdout,
-            Location::Local(_) => Sink::Local {
-                directory: target.directory.into(),
-                keep_owners: self.archive,
-            },
+            Location::Local(_) => {
+                Sink::Local { directory: target.directory.into(), keep_owners: self.archive }
+            }
             Location::Container { key, .. } => Sink::Container {
                 client: connection.container(key)?,
                 path: target.directory,
@@ -137,9 +135,7 @@ impl Cp {
                 let mut client = connection.container(key)?;
                 let get = |path: String| GetFileRequest { path };
                 let file = client.get_file(get(path.clone())).await;
-                let mut file = file
-                    .map_err(|status| named(status.into(), source))?
-                    .into_inner();
+                let mut file = file.map_err(|status| named(status.into(), source))?.into_inner();
                 if self.follow_link && !file.link_target.is_empty() {
                     file = client.get_file(get(file.link_target)).await?.into_inner();
                 }
@@ -168,9 +164,7 @@ fn named(error: Error, location: &Location) -> Error {
 async fn find(client: &mut Containers, key: &str, path: &str) -> Result<Destination, Error> {
     let mut found = path.to_owned();
     for _ in 0..2 {
-        let request = GetFileRequest {
-            path: found.clone(),
-        };
+        let request = GetFileRequest { path: found.clone() };
         let file = match client.get_file(request).await {
             Ok(file) => file.into_inner(),
             Err(status)

@@ -107,9 +107,7 @@ impl Log {
             None => Ok(output::line(fetch(&connection).await?.1.log_filter)?),
             Some(filter) => {
                 let mut daemon = connection.daemon()?;
-                daemon
-                    .set_log_filter(SetLogFilterRequest { filter })
-                    .await?;
+                daemon.set_log_filter(SetLogFilterRequest { filter }).await?;
                 Ok(())
             }
         }
@@ -127,25 +125,13 @@ fn page(topic: &Value) -> String {
         let Some(Value::Object(first)) = rows.first() else {
             continue;
         };
-        let header = first
-            .keys()
-            .map(|name| words(name).to_uppercase())
-            .collect();
+        let header = first.keys().map(|name| words(name).to_uppercase()).collect();
         let cells = |row: &Value| -> Vec<String> {
-            row.as_object()
-                .into_iter()
-                .flatten()
-                .map(|(_, it)| cell(it))
-                .collect()
+            row.as_object().into_iter().flatten().map(|(_, it)| cell(it)).collect()
         };
         let rows = rows.iter().map(cells);
         page.push('\n');
-        page += &table(
-            &[header]
-                .into_iter()
-                .chain(rows)
-                .collect::<Vec<Vec<String>>>(),
-        );
+        page += &table(&[header].into_iter().chain(rows).collect::<Vec<Vec<String>>>());
     }
     page
 }

@@ -57,11 +57,7 @@ pub(crate) type OfNode = (String, Finding);
 
 impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let format = self
-            .format
-            .as_deref()
-            .map(str::parse::<Format>)
-            .transpose()?;
+        let format = self.format.as_deref().map(str::parse::<Format>).transpose()?;
         if let Some(DaemonAddress::Ssh(remote)) = host.daemon()? {
             // The checks need the files of the machine.
             let format = self.format.map(|format| quote(&format));
@@ -108,10 +104,7 @@ fn quote(text: &str) -> String {
 }
 
 fn hostname() -> String {
-    rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned()
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Checks this machine, which has no daemon.
@@ -137,10 +130,7 @@ async fn machine(state_dir: String, with_ports: bool) -> Vec<Finding> {
 
 fn of_node(findings: Vec<Finding>) -> Vec<OfNode> {
     let hostname = hostname();
-    findings
-        .into_iter()
-        .map(|finding| (hostname.clone(), finding))
-        .collect()
+    findings.into_iter().map(|finding| (hostname.clone(), finding)).collect()
 }
 
 /// Checks all that the daemon or manager knows. Returns the number of checked nodes.
@@ -148,11 +138,7 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
     if connection.is_remote() {
         return cluster::check(connection).await;
     }
-    let status = connection
-        .daemon()?
-        .get_status(GetStatusRequest {})
-        .await?
-        .into_inner();
+    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?.into_inner();
     let mut own = node::check(&status);
     own.extend(node::unreachable_managers(&status).await);
     let mut findings = of_node(own);
@@ -164,11 +150,7 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
             }
             Err(error) => {
                 let remedy = "start the other managers: more than half of them must run";
-                findings.extend(of_node(vec![Finding::error(
-                    "swarm",
-                    error.to_string(),
-                    remedy,
-                )]));
+                findings.extend(of_node(vec![Finding::error("swarm", error.to_string(), remedy)]));
             }
         }
     }
@@ -198,12 +180,7 @@ fn as_row((node, finding): &OfNode) -> crate::output::format::Row {
 fn page(nodes: usize, findings: &[OfNode]) -> String {
     let mut page = String::new();
     for (node, finding) in findings {
-        let Finding {
-            check,
-            problem,
-            remedy,
-            ..
-        } = finding;
+        let Finding { check, problem, remedy, .. } = finding;
         let line = format!("{node}: {}: {check}: {problem}", level(finding));
         output::push_line(&mut page, line);
         output::push_line(&mut page, format!("    {remedy}"));

@@ -47,12 +47,8 @@ impl Events {
         let filters = self.filters.iter();
         let now = Timestamp::now();
         let request = WatchRequest {
-            filters: filters
-                .map(|it| format!("{}={}", it.key, it.value))
-                .collect(),
-            after: self
-                .after
-                .map_or_else(String::new, |after| after.to_string()),
+            filters: filters.map(|it| format!("{}={}", it.key, it.value)).collect(),
+            after: self.after.map_or_else(String::new, |after| after.to_string()),
             since: point("since", self.since.as_deref(), now)?,
             until: point("until", self.until.as_deref(), now)?,
         };
@@ -66,9 +62,7 @@ impl Events {
         while let Some(batch) = batches.message().await? {
             if batch.missed > 0 {
                 let missed = batch.missed;
-                output::note(format!(
-                    "warning: missed {missed} events: the output is too slow"
-                ));
+                output::note(format!("warning: missed {missed} events: the output is too slow"));
             }
             let mut text = String::new();
             for event in batch.events {
@@ -152,9 +146,8 @@ mod tests {
             "2023-11-14T22:13:20.120000000Z container exec_start: echo \\u001b[2J 5a (image=nginx:1, \
              name=web\\n)"
         );
-        let format: Format = "{{.Type}} {{.Actor.Attributes.image}} {{.Index}} {{.ID}}"
-            .parse()
-            .unwrap();
+        let format: Format =
+            "{{.Type}} {{.Actor.Attributes.image}} {{.Index}} {{.ID}}".parse().unwrap();
         let text = objects(&[document(&event)], Some(&format)).unwrap();
         assert_eq!(text, "container nginx:1 0.0 5a\n");
     }

@@ -34,8 +34,6 @@ impl Export {
         let export = async |mut client: LocalContainers| client.export(request.clone()).await;
         let (response, _) = on_its_node(&connection, &key, export).await?;
         let mut chunks = response.into_inner();
-        output
-            .write(async || Ok(chunks.message().await?.map(|it| it.data)))
-            .await
+        output.write(async || Ok(chunks.message().await?.map(|it| it.data))).await
     }
 }

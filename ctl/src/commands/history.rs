@@ -67,9 +67,7 @@ impl HistoryFlags {
             return print_objects(&[json(&view.changes)], format);
         }
         if view.changes.objects.is_empty() && view.changes.warnings.is_empty() {
-            output::note(format!(
-                "the changes of deployment {number} were not recorded"
-            ));
+            output::note(format!("the changes of deployment {number} were not recorded"));
         }
         Ok(output::write(&change_plan::objects_text(&view.changes))?)
     }
@@ -197,10 +195,9 @@ mod tests {
 
     #[test]
     fn digest_distinguishes_images_with_the_same_tag() {
-        for (old, expected) in [
-            ("web:1@sha256:77", "image web:1 (0123456789ab)"),
-            ("web:0@sha256:77", "image web:1"),
-        ] {
+        for (old, expected) in
+            [("web:1@sha256:77", "image web:1 (0123456789ab)"), ("web:0@sha256:77", "image web:1")]
+        {
             let change = FieldChange {
                 field: IMAGE_FIELD.to_owned(),
                 old: Some(old.to_owned()),
@@ -218,10 +215,7 @@ mod tests {
             new: Some(new.to_owned()),
         };
         let view = |effect: ObjectEffect, restores: Option<u64>| {
-            let mut view = DeploymentView {
-                restores,
-                ..DeploymentView::default()
-            };
+            let mut view = DeploymentView { restores, ..DeploymentView::default() };
             view.changes.objects.push(ObjectPlan {
                 kind: "service".to_owned(),
                 name: "web".to_owned(),

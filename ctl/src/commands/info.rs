@@ -55,11 +55,7 @@ impl Info {
             daemon.get_status(GetStatusRequest {}).await?.into_inner()
         };
         let manages = status.state() == State::Active && status.role() == NodeRole::Manager;
-        let summary = if manages {
-            Some(summary(&connection).await)
-        } else {
-            None
-        };
+        let summary = if manages { Some(summary(&connection).await) } else { None };
         let health = health::line(&status, summary.as_ref());
         let summary = summary.and_then(Result::ok);
         match &self.format {
@@ -95,31 +91,16 @@ pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusRe
 /// Reads the cluster information. Fails if the swarm has no leader.
 async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
     let mut control = connection.control();
-    let nodes = control
-        .list_nodes(ListNodesRequest::default())
-        .await?
-        .into_inner()
-        .nodes;
-    let services = control
-        .list_services(ListServicesRequest::default())
-        .await?;
-    let networks = control
-        .list_networks(ListNetworksRequest::default())
-        .await?
-        .into_inner()
-        .networks;
-    let cluster = control
-        .get_cluster(GetClusterRequest {})
-        .await?
-        .into_inner()
-        .cluster;
+    let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+    let services = control.list_services(ListServicesRequest::default()).await?;
+    let networks =
+        control.list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
+    let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
     let cluster = cluster.unwrap_or_default();
     let spec = cluster.spec.unwrap_or_default();
     let grace = spec.disconnect_grace;
     let is_manager = |view: &&proto::control::NodeView| {
-        view.node
-            .as_ref()
-            .is_some_and(|node| node.manager_status.is_some())
+        view.node.as_ref().is_some_and(|node| node.manager_status.is_some())
     };
     Ok(ClusterSummary {
         problems: health::problems(&nodes, &services.into_inner().services, &networks),
@@ -151,10 +132,8 @@ fn state(status: &GetStatusResponse) -> &'static str {
 }
 
 fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> String {
-    let mut lines = vec![
-        format!("Server Version: {}", status.version),
-        format!("Swarm: {}", state(status)),
-    ];
+    let mut lines =
+        vec![format!("Server Version: {}", status.version), format!("Swarm: {}", state(status))];
     if status.pid != 0 {
         lines.insert(1, format!("Server PID: {}", status.pid));
     }
@@ -166,10 +145,7 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
     }
     if !status.node_id.is_empty() {
         lines.push(format!(" NodeID: {}", status.node_id));
-        lines.push(format!(
-            " Is Manager: {}",
-            status.role() == NodeRole::Manager
-        ));
+        lines.push(format!(" Is Manager: {}", status.role() == NodeRole::Manager));
         lines.push(format!(" ClusterID: {}", status.cluster_id));
     }
     lines.extend(summary.into_iter().flat_map(cluster_lines));
@@ -185,17 +161,13 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
     }
     lines.extend(warnings(status));
     let mut page = String::new();
-    lines
-        .iter()
-        .for_each(|line| output::push_line(&mut page, line));
+    lines.iter().for_each(|line| output::push_line(&mut page, line));
     page
 }
 
 fn warnings(status: &GetStatusResponse) -> Vec<String> {
     let warnings = status.ignored_settings.iter();
-    warnings
-        .map(|it| format!("WARNING: {}", it.problem))
-        .collect()
+    warnings.map(|it| format!("WARNING: {}", it.problem)).collect()
 }
 
 fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
@@ -204,10 +176,7 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         format!(" Nodes: {}", summary.nodes),
         " Orchestration:".to_owned(),
     ];
-    lines.push(format!(
-        "  Task History Retention Limit: {}",
-        summary.history_limit
-    ));
+    lines.push(format!("  Task History Retention Limit: {}", summary.history_limit));
     lines.extend(summary.routes.iter().flat_map(super::route::settings));
     lines.push(" Raft:".to_owned());
     lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
@@ -217,17 +186,11 @@ fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
         ("Replace After", summary.replace_after),
         ("Disconnect Grace", summary.disconnect_grace),
     ] {
-        lines.push(format!(
-            "  {name}: {}",
-            crate::output::human::go_duration(time)
-        ));
+        lines.push(format!("  {name}: {}", crate::output::human::go_duration(time)));
     }
     if !summary.trusted_keys.is_empty() {
         lines.push(" Trusted Keys:".to_owned());
-        let keys = summary
-            .trusted_keys
-            .iter()
-            .map(crate::flags::signing_keys::describe);
+        let keys = summary.trusted_keys.iter().map(crate::flags::signing_keys::describe);
         lines.extend(keys.map(|key| format!("  {key}")));
     }
     if summary.verifies_local_images {
@@ -273,11 +236,7 @@ mod tests {
 
     #[test]
     fn managers_show_cluster_information() {
-        let none = GetStatusResponse {
-            version: "0.1.0".into(),
-            pid: 7,
-            ..Default::default()
-        };
+        let none = GetStatusResponse { version: "0.1.0".into(), pid: 7, ..Default::default() };
         assert_eq!(
             page(&none, None, ""),
             "Server Version: 0.1.0\nServer PID: 7\nSwarm: inactive\n"

@@ -101,9 +101,7 @@ fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Err
     if found.len() < 2 {
         return Ok(found.pop().map(|(_, object)| object));
     }
-    let kinds = found
-        .iter()
-        .filter_map(|(kind, _)| kind.to_possible_value());
+    let kinds = found.iter().filter_map(|(kind, _)| kind.to_possible_value());
     let kinds: Vec<String> = kinds.map(|kind| kind.get_name().to_owned()).collect();
     Err(Error::Failed(format!(
         "{key} is ambiguous, because several objects have this name: use --type with one of {}",
@@ -137,10 +135,7 @@ impl Kind {
             Self::Volume => volume::inspect::find(connection, key).await,
             Self::Service => service::inspect::find(connection, key).await,
             Self::Task => {
-                let task = connection
-                    .control()
-                    .get_task(GetTaskRequest { key })
-                    .await?;
+                let task = connection.control().get_task(GetTaskRequest { key }).await?;
                 let task = task.into_inner().task.unwrap_or_default();
                 Ok(json(Task::try_from(task)?))
             }
@@ -168,16 +163,8 @@ mod tests {
             ("web", vec![network.clone()], Ok(Some("cd34"))),
             ("web", vec![container.clone(), task], Ok(Some("ab12"))),
             // It is the name of the network, and the start of the ID of the container.
-            (
-                "ab",
-                vec![container.clone(), network.clone()],
-                Ok(Some("cd34")),
-            ),
-            (
-                "web",
-                vec![container, network],
-                Err("one of container, network"),
-            ),
+            ("ab", vec![container.clone(), network.clone()], Ok(Some("cd34"))),
+            ("web", vec![container, network], Err("one of container, network")),
         ] {
             match (select(key, found), expected) {
                 (Ok(found), Ok(id)) => {

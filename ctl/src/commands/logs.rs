@@ -52,10 +52,7 @@ impl Logs {
         if connection.is_remote() {
             return Ok(());
         }
-        let request = ListRequest {
-            all: true,
-            ..ListRequest::default()
-        };
+        let request = ListRequest { all: true, ..ListRequest::default() };
         // A daemon of an earlier version has no such containers.
         let Ok(list) = connection.local_containers()?.list(request).await else {
             return Ok(());
@@ -79,9 +76,7 @@ impl Logs {
         options: LogOptions,
     ) -> Result<(), Error> {
         for key in self.logs.keys() {
-            let request = ReadLogsRequest {
-                options: Some(options),
-            };
+            let request = ReadLogsRequest { options: Some(options) };
             let mut containers = connection.container(key)?;
             let mut batches = containers.read_logs(request).await?.into_inner();
             while let Some(batch) = batches.message().await? {

@@ -79,10 +79,7 @@ impl PortForward {
 
     /// Opens a local port on all addresses.
     async fn listen(&self, ports: Ports) -> Result<Vec<Socket>, Error> {
-        let loopback = [
-            IpAddr::from(Ipv4Addr::LOCALHOST),
-            Ipv6Addr::LOCALHOST.into(),
-        ];
+        let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
         let addresses = match &self.address[..] {
             [] => &loopback[..],
             addresses => addresses,

@@ -135,10 +135,8 @@ impl SwarmLogin {
         let (registry, credentials) = self.user.read()?;
         let connection = host.connect().await?;
         let credentials = seal(&connection, SEAL_CONTEXT, Some(json(&credentials))).await?;
-        let request = wire::LoginRegistryRequest {
-            registry,
-            credentials: credentials.unwrap_or_default(),
-        };
+        let request =
+            wire::LoginRegistryRequest { registry, credentials: credentials.unwrap_or_default() };
         connection.control().login_registry(request).await?;
         output::line("Login Succeeded")?;
         Ok(())
@@ -188,11 +186,7 @@ impl Ls {
         let now = Timestamp::now();
         let rows = list.into_inner().registries.into_iter().map(|registry| {
             let updated = human::ago(now, Timestamp(registry.updated_at));
-            let cells = [
-                registry.registry.into(),
-                registry.username.into(),
-                updated.into(),
-            ];
+            let cells = [registry.registry.into(), registry.username.into(), updated.into()];
             row(&COLUMNS, cells)
         });
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)

@@ -87,23 +87,14 @@ impl Ls {
                 format!("{}/{}", it.running_tasks, it.desired_tasks),
                 certificate(it, now),
                 it.route.tls.to_string(),
-                if it.not_after.is_set() {
-                    it.not_after.to_string()
-                } else {
-                    String::new()
-                },
+                if it.not_after.is_set() { it.not_after.to_string() } else { String::new() },
             ];
             row(&COLUMNS, cells.map(Into::into))
         });
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
         if self.format.is_none() && !self.quiet && !list.proxies.is_empty() {
             output::text(format!("\nAddresses for DNS: {}", addresses(&list)))?;
-            if !list
-                .proxies
-                .iter()
-                .filter_map(|it| it.addr)
-                .all(types::node::is_public)
-            {
+            if !list.proxies.iter().filter_map(|it| it.addr).all(types::node::is_public) {
                 output::line("Behind NAT or a load balancer, use its public address instead.")?;
             }
         }
@@ -140,11 +131,7 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     if specs.iter().any(ServiceSpec::has_routes)
         && let Ok(list) = list(connection, false).await
     {
-        for it in list
-            .routes
-            .iter()
-            .filter(|it| specs.iter().any(|spec| spec.name == it.service))
-        {
+        for it in list.routes.iter().filter(|it| specs.iter().any(|spec| spec.name == it.service)) {
             output::note(format!(
                 "route {}, certificate: {}",
                 it.route.name(),
@@ -209,10 +196,7 @@ pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Resu
             return Ok(());
         };
         if !std::mem::replace(&mut is_announced, true) {
-            output::note(format!(
-                "waiting for the certificate of {}",
-                first.route.host
-            ));
+            output::note(format!("waiting for the certificate of {}", first.route.host));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -233,28 +217,15 @@ pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
             .filter(|it| !it.is_empty())
             .map(|it| format!("  Authority: {it}")),
     );
-    lines.extend(
-        settings
-            .constraints
-            .iter()
-            .map(|it| format!("  Constraint: {it}")),
-    );
-    lines.extend(
-        settings
-            .proxy
-            .trusted_proxies
-            .iter()
-            .map(|it| format!("  Trusted Proxy: {it}")),
-    );
+    lines.extend(settings.constraints.iter().map(|it| format!("  Constraint: {it}")));
+    lines.extend(settings.proxy.trusted_proxies.iter().map(|it| format!("  Trusted Proxy: {it}")));
     lines
 }
 
 /// The addresses of the nodes with a proxy.
 pub(crate) fn addresses(list: &RouteList) -> String {
-    let known = list
-        .proxies
-        .iter()
-        .filter_map(|it| Some(format!("{} ({})", it.addr?, it.hostname)));
+    let known =
+        list.proxies.iter().filter_map(|it| Some(format!("{} ({})", it.addr?, it.hostname)));
     known.collect::<Vec<_>>().join(", ")
 }
 
@@ -264,14 +235,9 @@ pub(crate) fn certificate(it: &RouteStatus, now: Timestamp) -> String {
         days @ 2.. => format!("{days} days"),
         _ => human::duration(time.since(now)).to_lowercase(),
     };
-    let (problem, next) = (
-        &it.certificate_problem,
-        Some(it.next_order_at).filter(|at| *at > now).map(until),
-    );
-    let attempt = next
-        .as_ref()
-        .map(|time| format!("; next attempt in {time}"))
-        .unwrap_or_default();
+    let (problem, next) =
+        (&it.certificate_problem, Some(it.next_order_at).filter(|at| *at > now).map(until));
+    let attempt = next.as_ref().map(|time| format!("; next attempt in {time}")).unwrap_or_default();
     let validity = match it.not_after {
         _ if it.route.tls == Tls::Off => return "none".to_owned(),
         end if !end.is_set() && problem.is_empty() => return "ordering".to_owned(),

@@ -55,18 +55,15 @@ impl Create {
                 ));
             }
             (None, None) => {
-                return Err(Error::Usage(
-                    "FILE is required: use - for standard input".to_owned(),
-                ));
+                return Err(Error::Usage("FILE is required: use - for standard input".to_owned()));
             }
         };
         let spec = SecretSpec {
             name: self.name,
             labels: self.label.into_iter().collect(),
-            driver: self.driver.map(|name| Driver {
-                name,
-                options: self.driver_opt.into_iter().collect(),
-            }),
+            driver: self
+                .driver
+                .map(|name| Driver { name, options: self.driver_opt.into_iter().collect() }),
             templated: self.template_driver.unwrap_or_default(),
         };
         let connection = host.connect().await?;
@@ -74,11 +71,7 @@ impl Create {
             spec: Some((&spec).into()),
             sealed: seal(&connection, &spec.name, content).await?,
         };
-        let response = connection
-            .control()
-            .create_secret(request)
-            .await?
-            .into_inner();
+        let response = connection.control().create_secret(request).await?.into_inner();
         Ok(output::line(response.secret.unwrap_or_default().id)?)
     }
 }
@@ -156,8 +149,7 @@ pub(crate) async fn seal_key(connection: &Connection) -> Result<SealKey, Error> 
 
 /// Seals the content of a secret with this name.
 pub(crate) fn seal_with(key: SealKey, name: &str, content: Vec<u8>) -> Result<Vec<u8>, Error> {
-    key.seal(name.as_bytes(), Plain::new(content))
-        .map_err(failed)
+    key.seal(name.as_bytes(), Plain::new(content)).map_err(failed)
 }
 
 fn failed(error: seal::Error) -> Error {

@@ -68,10 +68,7 @@ async fn services(
     stack: &str,
     mut filters: Vec<Filter>,
 ) -> Result<Vec<ServiceView>, Error> {
-    filters.push(Filter {
-        key: "label".to_owned(),
-        value: format!("{STACK_LABEL}={stack}"),
-    });
+    filters.push(Filter { key: "label".to_owned(), value: format!("{STACK_LABEL}={stack}") });
     let request = ListServicesRequest { filters };
     let list = connection.control().list_services(request).await?;
     Ok(list.into_inner().services)

@@ -91,10 +91,7 @@ async fn print(connection: &Connection, view: &JoinTokenView, quiet: bool) -> Re
     if quiet {
         return Ok(output::line(&view.token)?);
     }
-    let response = connection
-        .control()
-        .get_cluster(GetClusterRequest {})
-        .await?;
+    let response = connection.control().get_cluster(GetClusterRequest {}).await?;
     let managers = response.into_inner().cluster.unwrap_or_default().managers;
     let addr = managers.into_iter().next().unwrap_or_default();
     if !view.node_id.is_empty() {
@@ -145,9 +142,8 @@ fn listed(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
         ("", None) => "never".to_owned(),
         (ended, _) => ended.to_owned(),
     };
-    let uses = view.uses_max.map_or("unlimited".to_owned(), |max| {
-        format!("{} of {max}", view.uses)
-    });
+    let uses =
+        view.uses_max.map_or("unlimited".to_owned(), |max| format!("{} of {max}", view.uses));
     let values = [
         view.name.clone(),
         types::NodeRole::from(view.role()).to_string(),
@@ -207,9 +203,7 @@ impl Rm {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let mut control = host.connect().await?.control();
         output::each(self.names, async |key| {
-            control
-                .remove_join_token(RemoveJoinTokenRequest { name: key })
-                .await
+            control.remove_join_token(RemoveJoinTokenRequest { name: key }).await
         })
         .await
     }

@@ -23,28 +23,19 @@ pub(crate) struct Top {
     #[arg(value_name = "TASK")]
     task: String,
     /// Options of ps: -ef, aux, or -o with columns
-    #[arg(
-        trailing_var_arg = true,
-        allow_hyphen_values = true,
-        value_name = "ps OPTIONS"
-    )]
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ps OPTIONS")]
     ps_args: Vec<String>,
 }
 
 impl Top {
     /// The command for a container, without options.
     pub(crate) fn of(container: &str) -> Self {
-        Self {
-            task: container.to_owned(),
-            ps_args: vec![],
-        }
+        Self { task: container.to_owned(), ps_args: vec![] }
     }
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut container = host.connect().await?.container(&self.task)?;
-        let request = ListProcessesRequest {
-            ps_args: self.ps_args,
-        };
+        let request = ListProcessesRequest { ps_args: self.ps_args };
         let list = container.list_processes(request).await?.into_inner();
         let processes = list.processes.into_iter().map(|process| process.values);
         let cell = |text: String| escape::value(&text).into_owned();

@@ -83,9 +83,7 @@ pub(crate) fn docker_version() -> String {
 /// Release of the daemon, or of a remote manager.
 pub(crate) async fn of_server(connection: &Connection) -> Result<String, Error> {
     if connection.is_remote() {
-        return Ok(crate::commands::info::remote_status(connection)
-            .await?
-            .version);
+        return Ok(crate::commands::info::remote_status(connection).await?.version);
     }
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     Ok(status.into_inner().version)

@@ -76,27 +76,17 @@ impl Host {
     }
 
     fn new(transport: Transport) -> Self {
-        Self {
-            transport,
-            permits_stale: false,
-            node: None,
-        }
+        Self { transport, permits_stale: false, node: None }
     }
 
     /// Sets whether managers answer without asking the others.
     pub(crate) fn with_stale(self, permits_stale: bool) -> Self {
-        Self {
-            permits_stale,
-            ..self
-        }
+        Self { permits_stale, ..self }
     }
 
     /// Selects the node whose containers, images and volumes the command manages.
     pub(crate) fn with_node(&self, node: Option<&str>) -> Self {
-        Self {
-            node: node.map(str::to_owned),
-            ..self.clone()
-        }
+        Self { node: node.map(str::to_owned), ..self.clone() }
     }
 
     /// The node of [`Self::with_node`].
@@ -146,10 +136,7 @@ impl Host {
                 }
             },
         };
-        let connection = Connection {
-            permits_stale: self.permits_stale,
-            ..connection?
-        };
+        let connection = Connection { permits_stale: self.permits_stale, ..connection? };
         let Some(node) = &self.node else {
             return Ok(connection);
         };
@@ -269,33 +256,21 @@ impl Connection {
             }
         };
         let channel = connected.map_err(|error| {
-            Error::Connect(format!(
-                "the daemon at {host} closed the connection: {error}"
-            ))
+            Error::Connect(format!("the daemon at {host} closed the connection: {error}"))
         })?;
-        Ok(Self {
-            channel,
-            remote: None,
-            permits_stale: false,
-            node: None,
-        })
+        Ok(Self { channel, remote: None, permits_stale: false, node: None })
     }
 
     pub(crate) fn control(&self) -> Control {
-        let channel = ControlChannel {
-            channel: self.channel.clone(),
-            permits_stale: self.permits_stale,
-        };
+        let channel =
+            ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
         ControlClient::with_interceptor(channel, Traced)
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
     /// The same connection, on which managers answer without asking the others.
     pub(crate) fn with_stale(self) -> Self {
-        Self {
-            permits_stale: true,
-            ..self
-        }
+        Self { permits_stale: true, ..self }
     }
 
     /// True if the server is a remote manager.
@@ -321,10 +296,7 @@ impl Connection {
     /// The same connection for the containers, images, volumes and networks of a node, after
     /// [`Self::check_reaches_nodes`].
     pub(crate) fn on_node(&self, node: &str) -> Self {
-        Self {
-            node: Some(node.to_owned()),
-            ..self.clone()
-        }
+        Self { node: Some(node.to_owned()), ..self.clone() }
     }
 
     /// The selected node.
@@ -354,10 +326,7 @@ impl Connection {
 
     /// Client for the build cache of the node.
     pub(crate) fn build_cache(&self) -> Result<Builds, Error> {
-        Ok(BuildsClient::with_interceptor(
-            self.channel.clone(),
-            self.machine()?,
-        ))
+        Ok(BuildsClient::with_interceptor(self.channel.clone(), self.machine()?))
     }
 
     /// Client for the volumes of the node.
@@ -374,10 +343,7 @@ impl Connection {
 
     /// Client for the networks of the node.
     pub(crate) fn local_networks(&self) -> Result<LocalNetworks, Error> {
-        Ok(LocalNetworksClient::with_interceptor(
-            self.channel.clone(),
-            self.machine()?,
-        ))
+        Ok(LocalNetworksClient::with_interceptor(self.channel.clone(), self.machine()?))
     }
 
     /// Client for the containers of the node that belong to no task.

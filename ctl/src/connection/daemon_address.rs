@@ -56,10 +56,7 @@ impl FromStr for SshHost {
         };
         let rest = text.strip_prefix("ssh://").ok_or_else(invalid)?;
         let (target, socket) = match rest.find('/') {
-            Some(at) => (
-                &rest[..at],
-                Some(rest[at..].to_owned()).filter(|path| path != "/"),
-            ),
+            Some(at) => (&rest[..at], Some(rest[at..].to_owned()).filter(|path| path != "/")),
             None => (rest, None),
         };
         let (user, address) = match target.rsplit_once('@') {
@@ -86,12 +83,7 @@ impl FromStr for SshHost {
         if !is_valid {
             return Err(invalid());
         }
-        Ok(Self {
-            user,
-            host: host.to_owned(),
-            port,
-            socket,
-        })
+        Ok(Self { user, host: host.to_owned(), port, socket })
     }
 }
 
@@ -107,21 +99,15 @@ mod tests {
 
     #[test]
     fn hosts_are_sockets_or_use_ssh() {
-        for (host, path) in [
-            ("unix:///run/x.sock", "/run/x.sock"),
-            ("/run/x.sock", "/run/x.sock"),
-        ] {
+        for (host, path) in [("unix:///run/x.sock", "/run/x.sock"), ("/run/x.sock", "/run/x.sock")]
+        {
             let expected = DaemonAddress::Socket(path.into());
             assert_eq!(DaemonAddress::parse(host).unwrap(), expected);
         }
         let ssh = DaemonAddress::parse("ssh://root@m1").unwrap();
         assert!(matches!(ssh, DaemonAddress::Ssh(_)));
         for host in ["", "tcp://1.2.3.4:2377", "unix://x.sock", "x.sock"] {
-            assert_eq!(
-                DaemonAddress::parse(host).unwrap_err().exit_code(),
-                2,
-                "{host}"
-            );
+            assert_eq!(DaemonAddress::parse(host).unwrap_err().exit_code(), 2, "{host}");
         }
     }
 
@@ -129,27 +115,9 @@ mod tests {
     fn ssh_hosts_are_parsed() {
         for (text, user, host, port, socket) in [
             ("ssh://m1", None, "m1", None, None),
-            (
-                "ssh://root@m1.example",
-                Some("root"),
-                "m1.example",
-                None,
-                None,
-            ),
-            (
-                "ssh://a@10.0.0.1:2222/",
-                Some("a"),
-                "10.0.0.1",
-                Some(2222),
-                None,
-            ),
-            (
-                "ssh://[fd00::1]:22/run/s.sock",
-                None,
-                "fd00::1",
-                Some(22),
-                Some("/run/s.sock"),
-            ),
+            ("ssh://root@m1.example", Some("root"), "m1.example", None, None),
+            ("ssh://a@10.0.0.1:2222/", Some("a"), "10.0.0.1", Some(2222), None),
+            ("ssh://[fd00::1]:22/run/s.sock", None, "fd00::1", Some(22), Some("/run/s.sock")),
         ] {
             let expected = SshHost {
                 user: user.map(str::to_owned),
@@ -174,11 +142,7 @@ mod tests {
             "ssh://[fd00::1]x",
             "ssh://a b@m1",
         ] {
-            assert_eq!(
-                text.parse::<SshHost>().unwrap_err().exit_code(),
-                2,
-                "{text}"
-            );
+            assert_eq!(text.parse::<SshHost>().unwrap_err().exit_code(), 2, "{text}");
         }
     }
 }

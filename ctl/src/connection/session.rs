@@ -158,10 +158,7 @@ impl Session {
     pub(crate) fn redraw(&mut self) {
         if self.options.has_terminal {
             let size = size();
-            let other = proto::containers::TerminalSize {
-                rows: size.rows + 1,
-                ..size
-            };
+            let other = proto::containers::TerminalSize { rows: size.rows + 1, ..size };
             self.pending.extend([other, size].map(Request::Resize));
         }
     }
@@ -280,9 +277,7 @@ fn begin(first: Request) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecReque
 }
 
 pub(crate) fn message(request: Request) -> ExecRequest {
-    ExecRequest {
-        request: Some(request),
-    }
+    ExecRequest { request: Some(request) }
 }
 
 impl SessionEnd {

@@ -139,10 +139,9 @@ impl ContainerFlags {
         set(oom_score_adj, self.oom_score_adj);
         set(shm_size_bytes, self.shm_size);
         set(stop_signal, self.stop_signal);
-        for (label, rate) in [
-            (RECEIVE_LABEL, self.network_receive_bps),
-            (SEND_LABEL, self.network_send_bps),
-        ] {
+        for (label, rate) in
+            [(RECEIVE_LABEL, self.network_receive_bps), (SEND_LABEL, self.network_send_bps)]
+        {
             match rate {
                 Some(rate) if bytes(&rate) == Ok(0) => drop(labels.remove(label)),
                 Some(rate) => drop(labels.insert(label.to_owned(), rate)),

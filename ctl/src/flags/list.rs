@@ -29,9 +29,9 @@ impl ListFlags {
 pub(crate) fn help(keys: &str, template: &str) -> impl FnMut(Arg) -> Arg {
     move |flag| match flag.get_id().as_str() {
         "filters" => flag.help(format!("Filter output by {keys}")),
-        "format" => flag.help(format!(
-            "Format output as table, json or a Go template such as {template}"
-        )),
+        "format" => {
+            flag.help(format!("Format output as table, json or a Go template such as {template}"))
+        }
         _ => flag,
     }
 }

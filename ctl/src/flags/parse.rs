@@ -30,10 +30,7 @@ mod tests {
 
     #[test]
     fn preferences() {
-        assert_eq!(
-            placement_preference("spread=node.labels.zone"),
-            Ok("node.labels.zone".into())
-        );
+        assert_eq!(placement_preference("spread=node.labels.zone"), Ok("node.labels.zone".into()));
         for text in ["node.labels.zone", "binpack=x", "spread="] {
             assert!(placement_preference(text).is_err(), "{text}");
         }

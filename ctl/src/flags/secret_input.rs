@@ -37,10 +37,7 @@ pub(crate) fn secret(
         (None, Some(path)) => {
             let file = std::fs::File::open(path);
             let read = file.and_then(read);
-            let text = read.map_err(|source| Error::File {
-                path: path.to_owned(),
-                source,
-            })?;
+            let text = read.map_err(|source| Error::File { path: path.to_owned(), source })?;
             one_line(what, &text)
         }
         (None, None) => Err(Error::Usage(format!(
@@ -76,10 +73,7 @@ pub(crate) fn backup_key(file: Option<&Path>, is_new: bool) -> Result<Zeroizing<
         Some(path) => {
             let file = std::fs::File::open(path);
             let read = file.and_then(|file| file.take(KEY_LEN_MAX).read_to_end(&mut key));
-            read.map_err(|source| Error::File {
-                path: path.to_owned(),
-                source,
-            })?;
+            read.map_err(|source| Error::File { path: path.to_owned(), source })?;
         }
         None if !std::io::stdin().is_terminal() => {
             let problem = "cannot prompt for the passphrase: use --key-file FILE";
@@ -146,9 +140,7 @@ pub(crate) fn prompt(what: &str) -> Result<String, Error> {
 }
 
 fn unreadable(what: &str, error: &std::io::Error) -> Error {
-    Error::Failed(format!(
-        "failed to read the {what} from standard input: {error}"
-    ))
+    Error::Failed(format!("failed to read the {what} from standard input: {error}"))
 }
 
 /// Disables the echo of the terminal until it is dropped.
@@ -161,9 +153,7 @@ impl NoEcho {
         let before = tcgetattr(std::io::stdin())?;
         let mut silent = before.clone();
         // Ctrl-C is read as a character that ends the line, because the signal would leave the terminal without echo.
-        silent
-            .local_modes
-            .remove(LocalModes::ECHO | LocalModes::ISIG);
+        silent.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
         silent.special_codes[SpecialCodeIndex::VEOL] = INTERRUPT as u8;
         tcsetattr(std::io::stdin(), OptionalActions::Flush, &silent)?;
         Ok(Self { before })
@@ -183,9 +173,7 @@ fn standard_input(what: &str) -> Result<String, Error> {
         output::note(format!("Paste the {what} and press Enter, then Ctrl-D:"));
     }
     let text = read(input).map_err(|error| {
-        Error::Failed(format!(
-            "failed to read the {what} from standard input: {error}"
-        ))
+        Error::Failed(format!("failed to read the {what} from standard input: {error}"))
     })?;
     one_line(what, &text)
 }
@@ -202,9 +190,7 @@ fn one_line(what: &str, text: &str) -> Result<String, Error> {
         return Err(Error::Usage(format!("the {what} is empty")));
     }
     if text.contains(char::is_whitespace) {
-        return Err(Error::Usage(format!(
-            "the {what} must not contain spaces or line breaks"
-        )));
+        return Err(Error::Usage(format!("the {what} must not contain spaces or line breaks")));
     }
     Ok(text.to_owned())
 }

@@ -52,10 +52,7 @@ fn parse<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
     let mut bytes = Zeroizing::new(Vec::new());
     let file = std::fs::File::open(path);
     let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })?;
+    read.map_err(|source| Error::File { path: path.to_owned(), source })?;
     let text = std::str::from_utf8(&bytes).unwrap_or_default();
     text.parse().map_err(|error| invalid(path, &error))
 }

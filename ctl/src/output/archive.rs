@@ -29,10 +29,7 @@ impl ArchiveOutput {
         // Unknown objects are reported before the file is created.
         let mut chunk = next().await?;
         let path = self.0.unwrap_or_else(|| PathBuf::from("/dev/stdout"));
-        let failed = |source| Error::File {
-            path: path.clone(),
-            source,
-        };
+        let failed = |source| Error::File { path: path.clone(), source };
         let mut output: Box<dyn AsyncWrite + Unpin> = if path.as_os_str() == "/dev/stdout" {
             Box::new(tokio::io::stdout())
         } else {

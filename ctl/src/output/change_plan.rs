@@ -61,11 +61,7 @@ fn text(plan: &ChangePlan) -> String {
                 TaskEffect::Wait => "wait",
             };
             let cells = [&task.name, effect, &task.node, &task.reason];
-            rows.push(
-                cells
-                    .map(|it| types::escape::value(it).into_owned())
-                    .to_vec(),
-            );
+            rows.push(cells.map(|it| types::escape::value(it).into_owned()).to_vec());
         }
         page.push('\n');
         page.push_str(&table(&rows));

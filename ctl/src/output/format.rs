@@ -32,11 +32,7 @@ impl FromStr for Format {
             }
             Some(_) | None => {}
         }
-        if text == "json" {
-            Ok(Self::Json)
-        } else {
-            parse(text).map(Self::Template)
-        }
+        if text == "json" { Ok(Self::Json) } else { parse(text).map(Self::Template) }
     }
 }
 
@@ -66,38 +62,23 @@ enum Visibility {
 
 /// A column for the default table and for templates.
 pub(crate) const fn shown(name: &'static str, header: &'static str) -> Column {
-    Column {
-        name,
-        header,
-        visibility: Visibility::Everywhere,
-    }
+    Column { name, header, visibility: Visibility::Everywhere }
 }
 
 /// A column for the default table only, which combines other columns.
 pub(crate) const fn table_only(name: &'static str, header: &'static str) -> Column {
-    Column {
-        name,
-        header,
-        visibility: Visibility::TableOnly,
-    }
+    Column { name, header, visibility: Visibility::TableOnly }
 }
 
 /// A column for templates only.
 pub(crate) const fn hidden(name: &'static str, header: &'static str) -> Column {
-    Column {
-        name,
-        header,
-        visibility: Visibility::TemplatesOnly,
-    }
+    Column { name, header, visibility: Visibility::TemplatesOnly }
 }
 
 /// Creates a row from columns and their values, in the same order.
 pub(crate) fn row<const N: usize>(columns: &[Column; N], values: [Value; N]) -> Row {
-    let mut pairs: Vec<_> = columns
-        .iter()
-        .map(|column| column.name.to_owned())
-        .zip(values)
-        .collect();
+    let mut pairs: Vec<_> =
+        columns.iter().map(|column| column.name.to_owned()).zip(values).collect();
     // The keys of a JSON row are sorted, as in Docker.
     pairs.sort_by(|a, b| a.0.cmp(&b.0));
     pairs.into_iter().collect()
@@ -132,12 +113,8 @@ pub(crate) fn list(
     quiet: bool,
 ) -> Result<String, Error> {
     if !is_default_table(format) {
-        for column in columns
-            .iter()
-            .filter(|column| column.visibility == Visibility::TableOnly)
-        {
-            rows.iter_mut()
-                .for_each(|row| drop(row.shift_remove(column.name)));
+        for column in columns.iter().filter(|column| column.visibility == Visibility::TableOnly) {
+            rows.iter_mut().for_each(|row| drop(row.shift_remove(column.name)));
         }
     }
     if !matches!(format, Some(Format::Json)) {
@@ -163,11 +140,8 @@ pub(crate) fn list(
     }
     match format {
         None | Some(Format::Table(None)) => {
-            let shown = || {
-                columns
-                    .iter()
-                    .filter(|column| column.visibility != Visibility::TemplatesOnly)
-            };
+            let shown =
+                || columns.iter().filter(|column| column.visibility != Visibility::TemplatesOnly);
             let mut cells = vec![shown().map(|column| column.header.to_owned()).collect()];
             for row in &rows {
                 cells.push(shown().map(|column| cell(row, column.name)).collect());
@@ -186,15 +160,11 @@ pub(crate) fn list(
             }
             Ok(table(&cells))
         }
-        Some(Format::Json) => Ok(lines(
-            rows.into_iter()
-                .map(|row| Value::Object(row).to_string())
-                .collect(),
-        )),
+        Some(Format::Json) => {
+            Ok(lines(rows.into_iter().map(|row| Value::Object(row).to_string()).collect()))
+        }
         Some(Format::Template(template)) => {
-            let executed = rows
-                .into_iter()
-                .map(|row| template.execute(&Value::Object(row)));
+            let executed = rows.into_iter().map(|row| template.execute(&Value::Object(row)));
             Ok(lines(executed.collect::<Result<_, _>>()?))
         }
     }
@@ -256,11 +226,8 @@ mod tests {
 
     use super::*;
 
-    const COLUMNS: [Column; 3] = [
-        shown("ID", "ID"),
-        shown("Name", "NAME"),
-        hidden("Leader", "LEADER"),
-    ];
+    const COLUMNS: [Column; 3] =
+        [shown("ID", "ID"), shown("Name", "NAME"), hidden("Leader", "LEADER")];
 
     fn rows() -> Vec<Row> {
         vec![
@@ -298,10 +265,7 @@ mod tests {
                 "{{.Nope}}",
                 "! template: no field .Nope: valid fields are ID, Leader, Name (at character 3)",
             ),
-            (
-                "{{",
-                "! template: \"{{\" is not closed by \"}}\" (at character 1)",
-            ),
+            ("{{", "! template: \"{{\" is not closed by \"}}\" (at character 1)"),
         ] {
             assert_eq!(show(format), expected, "{format}");
         }

@@ -15,10 +15,7 @@ pub(crate) fn table_with(rows: &[Vec<String>], width_min: usize) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
-        let longest = cells
-            .map(|cell| cell.chars().count())
-            .max()
-            .unwrap_or_default();
+        let longest = cells.map(|cell| cell.chars().count()).max().unwrap_or_default();
         (longest + PADDING).max(width_min)
     };
     let widths: Vec<usize> = (0..columns).map(width).collect();
@@ -40,12 +37,8 @@ mod tests {
 
     #[test]
     fn columns_are_aligned() {
-        let rows = [
-            ["ID", "NAME", "PORTS"],
-            ["abc", "a-long-name…", ""],
-            ["x", "b", "80"],
-        ]
-        .map(|row| row.map(String::from).to_vec());
+        let rows = [["ID", "NAME", "PORTS"], ["abc", "a-long-name…", ""], ["x", "b", "80"]]
+            .map(|row| row.map(String::from).to_vec());
         assert_eq!(
             table(&rows),
             "ID        NAME           PORTS\n\

@@ -70,11 +70,7 @@ impl TaskListOptions {
             .into_iter()
             .map(Task::try_from)
             .collect::<Result<Vec<_>, _>>()?;
-        let list = control
-            .list_nodes(ListNodesRequest::default())
-            .await?
-            .into_inner()
-            .nodes;
+        let list = control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
         let mut nodes = Nodes::default();
         for view in list {
             if let Some(node) = view.node {
@@ -139,12 +135,7 @@ impl TaskListOptions {
             &COLUMNS,
             [
                 id.into(),
-                if indent {
-                    format!(" \\_ {name}")
-                } else {
-                    name.to_owned()
-                }
-                .into(),
+                if indent { format!(" \\_ {name}") } else { name.to_owned() }.into(),
                 image.into(),
                 node.into(),
                 capital(task.desired_state.as_str()).into(),
@@ -169,37 +160,20 @@ impl TaskListOptions {
 type Trials = BTreeMap<ServiceId, Service>;
 
 async fn trials(connection: &Connection) -> Result<Trials, Error> {
-    let filters = vec![Filter {
-        key: "label".to_owned(),
-        value: UPDATE_STEPS.to_owned(),
-    }];
-    let list = connection
-        .control()
-        .list_services(ListServicesRequest { filters })
-        .await?;
-    let services = list
-        .into_inner()
-        .services
-        .into_iter()
-        .filter_map(|view| view.service);
-    let services = services
-        .filter(|it| it.trial.is_some())
-        .map(Service::try_from);
-    Ok(services
-        .map(|it| it.map(|service| (service.id, service)))
-        .collect::<Result<_, _>>()?)
+    let filters = vec![Filter { key: "label".to_owned(), value: UPDATE_STEPS.to_owned() }];
+    let list = connection.control().list_services(ListServicesRequest { filters }).await?;
+    let services = list.into_inner().services.into_iter().filter_map(|view| view.service);
+    let services = services.filter(|it| it.trial.is_some()).map(Service::try_from);
+    Ok(services.map(|it| it.map(|service| (service.id, service))).collect::<Result<_, _>>()?)
 }
 
 /// A remark with the side of an active task in a trial, and the share of that side.
 fn side(task: &Task, trials: &Trials) -> Option<String> {
-    let service = trials
-        .get(&task.service_id)
-        .filter(|_| task.is_runnable())?;
+    let service = trials.get(&task.service_id).filter(|_| task.is_runnable())?;
     match service.side(task) {
-        Side::Stable => Some(format!(
-            " (stable: {}%)",
-            100_u8.saturating_sub(service.open_trial()?.share)
-        )),
+        Side::Stable => {
+            Some(format!(" (stable: {}%)", 100_u8.saturating_sub(service.open_trial()?.share)))
+        }
         Side::Candidate => Some(format!(" (candidate, {})", service.trial_position()?)),
         Side::Withdrawn => None,
     }
@@ -215,12 +189,7 @@ fn ports(task: &Task) -> String {
                 std::net::IpAddr::V4(ip) => ip.to_string(),
                 std::net::IpAddr::V6(ip) => format!("[{ip}]"),
             });
-            let PublishedPort {
-                published_port,
-                target_port,
-                protocol,
-                ..
-            } = port;
+            let PublishedPort { published_port, target_port, protocol, .. } = port;
             format!("{at}:{published_port}->{target_port}/{protocol}")
         })
         .collect();
@@ -261,9 +230,9 @@ pub(crate) fn truncate(text: &str, len: usize) -> String {
 /// Capitalizes the first letter.
 pub(crate) fn capital(text: &str) -> String {
     let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |first| {
-        first.to_uppercase().collect::<String>() + chars.as_str()
-    })
+    chars
+        .next()
+        .map_or_else(String::new, |first| first.to_uppercase().collect::<String>() + chars.as_str())
 }
 
 /// An image without its digest, which is too long for tables.

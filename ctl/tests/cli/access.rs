@@ -35,10 +35,7 @@ fn tokens_are_created_listed_shown_and_revoked() {
     let created = ok(&daemon, line);
     let begin = "Join token rack7 created.\n\nTo add a manager";
     assert!(created.starts_with(begin), "{created}");
-    assert!(
-        created.contains("swarmctl join --token SWMTKN-1-"),
-        "{created}"
-    );
+    assert!(created.contains("swarmctl join --token SWMTKN-1-"), "{created}");
     let listed = ok(&daemon, "token ls");
     assert!(listed.contains("rack7     manager"), "{listed}");
     assert!(listed.contains("in 24 hours"), "{listed}");
@@ -120,10 +117,7 @@ fn context_flag_overrides_environment_and_current_context() {
         .output()
         .unwrap();
     assert!(by_name.status.success(), "{}", err(&by_name));
-    home_ok(
-        home,
-        &format!("context update nowhere --docker host={host}"),
-    );
+    home_ok(home, &format!("context update nowhere --docker host={host}"));
     assert!(home_ok(home, "node ls -q").contains('\n'));
     let both = run_with_home(home, "-c here -H unix:///x node ls");
     assert_eq!(both.status.code(), Some(2));
@@ -144,15 +138,8 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     std::fs::write(&file, context.replace("10.0.0.1:2377", "127.0.0.1:1")).unwrap();
     home_ok(home, "context import prod ci.context");
     let remote = run_with_home(home, "-c prod doctor");
-    assert_eq!(
-        (remote.status.code(), out(&remote)),
-        (Some(1), String::new())
-    );
-    assert!(
-        err(&remote).contains("manager of context prod"),
-        "{}",
-        err(&remote)
-    );
+    assert_eq!((remote.status.code(), out(&remote)), (Some(1), String::new()));
+    assert!(err(&remote).contains("manager of context prod"), "{}", err(&remote));
 
     // Another user than that of the daemon.
     if !rustix::process::geteuid().is_root() {
@@ -161,25 +148,12 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     }
     let program = home.join("swarmctl");
     // Not by this process: children of other tests would inherit the open file, and keep it busy.
-    let copy = Command::new("cp")
-        .arg(env!("CARGO_BIN_EXE_swarmctl"))
-        .arg(&program)
-        .status();
+    let copy = Command::new("cp").arg(env!("CARGO_BIN_EXE_swarmctl")).arg(&program).status();
     assert!(copy.unwrap().success());
     std::fs::set_permissions(home, PermissionsExt::from_mode(0o755)).unwrap();
     let mut other = Command::new(program);
-    let denied = other
-        .args(["-H", &daemon.host(), "doctor"])
-        .uid(65534)
-        .output();
+    let denied = other.args(["-H", &daemon.host(), "doctor"]).uid(65534).output();
     let denied = denied.unwrap();
-    assert_eq!(
-        (denied.status.code(), out(&denied)),
-        (Some(1), String::new())
-    );
-    assert!(
-        err(&denied).contains("run swarmctl as root"),
-        "{}",
-        err(&denied)
-    );
+    assert_eq!((denied.status.code(), out(&denied)), (Some(1), String::new()));
+    assert!(err(&denied).contains("run swarmctl as root"), "{}", err(&denied));
 }

@@ -6,29 +6,17 @@ use super::*;
 fn containers_are_managed_by_name() {
     let daemon = Daemon::start();
     for (line, printed, request) in [
-        (
-            "create --name a busybox:1 sh -c x",
-            "a\n",
-            "create a [\"sh\", \"-c\", \"x\"]",
-        ),
+        ("create --name a busybox:1 sh -c x", "a\n", "create a [\"sh\", \"-c\", \"x\"]"),
         ("start web", "web\n", "start web"),
         ("stop web", "web\n", "stop \"\" None web"),
-        (
-            "stop -t 3 -s SIGINT web",
-            "web\n",
-            "stop \"SIGINT\" Some(3000000000) web",
-        ),
+        ("stop -t 3 -s SIGINT web", "web\n", "stop \"SIGINT\" Some(3000000000) web"),
         ("restart web", "web\n", "restart web"),
         ("kill -s HUP web", "web\n", "kill HUP web"),
         ("pause web", "web\n", "pause true web"),
         ("unpause web", "web\n", "pause false web"),
         ("rm -fv web", "web\n", "remove true true web"),
         ("rename web new", "", "rename new web"),
-        (
-            "container update -m 64m web",
-            "web\n",
-            "update Some(67108864) web",
-        ),
+        ("container update -m 64m web", "web\n", "update Some(67108864) web"),
         (
             "container prune -f --filter until=1h",
             "Deleted Containers:\nold\n\nTotal reclaimed space: 1kB\n",
@@ -39,10 +27,7 @@ fn containers_are_managed_by_name() {
         assert_eq!(daemon.requests().last().unwrap(), request, "{line}");
     }
     let stopped = run(&daemon, "stop nope web");
-    assert_eq!(
-        (out(&stopped).as_str(), stopped.status.code()),
-        ("web\n", Some(1))
-    );
+    assert_eq!((out(&stopped).as_str(), stopped.status.code()), ("web\n", Some(1)));
     assert_eq!(err(&stopped), "error: No such container: nope\n");
 }
 
@@ -68,36 +53,17 @@ fn lists_show_running_containers_by_default() {
 fn run_has_the_exit_codes_of_docker() {
     let daemon = Daemon::start();
     let created = run(&daemon, "run -d --name web busybox:1");
-    assert_eq!(
-        (out(&created).as_str(), created.status.code()),
-        ("web\n", Some(0))
-    );
+    assert_eq!((out(&created).as_str(), created.status.code()), ("web\n", Some(0)));
     assert_eq!(err(&created), "warning: no swap\n");
     for (line, code, words) in [
         ("run -d --name nope busybox:1", 125, "No such container"),
         ("run -d --name 126 busybox:1", 126, "cannot be executed"),
         ("run -d --name 127 busybox:1", 127, "cannot be executed"),
         ("run -d -a stdin busybox:1", 125, "--attach cannot be"),
-        (
-            "run -d missing",
-            125,
-            "Unable to find image 'missing' locally",
-        ),
-        (
-            "run -d --pull never missing",
-            125,
-            "error: No such image: missing",
-        ),
-        (
-            "run -d --nope busybox:1",
-            125,
-            "unexpected argument '--nope'",
-        ),
-        (
-            "run --rm --restart always busybox:1",
-            125,
-            "--rm cannot be combined",
-        ),
+        ("run -d missing", 125, "Unable to find image 'missing' locally"),
+        ("run -d --pull never missing", 125, "error: No such image: missing"),
+        ("run -d --nope busybox:1", 125, "unexpected argument '--nope'"),
+        ("run --rm --restart always busybox:1", 125, "--rm cannot be combined"),
         ("run -it busybox:1", 125, "standard input is not a terminal"),
         ("run", 125, "required"),
         ("create --nope busybox:1", 2, "unexpected argument '--nope'"),

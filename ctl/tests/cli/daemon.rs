@@ -77,12 +77,7 @@ impl Daemon {
         let proposer = Arc::new(LocalProposer::new(store.clone()));
         runtime.block_on(fill(&proposer, suffix));
         let logs = Arc::new(FakeLogs(store.clone(), shared.clone()));
-        let api = ControlApi::new(
-            store.clone(),
-            proposer.clone(),
-            Arc::new(SingleManager),
-            logs,
-        );
+        let api = ControlApi::new(store.clone(), proposer.clone(), Arc::new(SingleManager), logs);
         let path = dir.path().join("s");
         let recorder = Recorder(shared.clone());
         {
@@ -108,11 +103,7 @@ impl Daemon {
             proposer,
             shared.clone(),
         )));
-        Self {
-            dir,
-            shared,
-            _runtime: runtime,
-        }
+        Self { dir, shared, _runtime: runtime }
     }
 
     pub(crate) fn host(&self) -> String {
@@ -159,31 +150,20 @@ async fn fill(proposer: &LocalProposer, suffix: &str) {
     for (number, role) in [(1, NodeRole::Manager), (2, NodeRole::Worker)] {
         let manager = role == NodeRole::Manager;
         objects.push(Object::from(Node {
-            spec: NodeSpec {
-                role,
-                ..NodeSpec::default()
-            },
+            spec: NodeSpec { role, ..NodeSpec::default() },
             role,
             description: Some(NodeDescription {
                 hostname: format!("n{number}{suffix}"),
                 ..NodeDescription::default()
             }),
-            status: NodeStatus {
-                state: NodeState::Ready,
-                ..NodeStatus::default()
-            },
-            manager_status: manager.then(|| ManagerStatus {
-                raft_id: 1,
-                addr: "10.0.0.1:2377".to_owned(),
-            }),
+            status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
+            manager_status: manager
+                .then(|| ManagerStatus { raft_id: 1, addr: "10.0.0.1:2377".to_owned() }),
             ..Node::new(NodeId::from_number(number))
         }));
     }
     let actions = objects.into_iter().map(Action::Create).collect();
-    proposer
-        .propose(actions)
-        .await
-        .expect("an empty store takes them");
+    proposer.propose(actions).await.expect("an empty store takes them");
 }
 
 fn ca_root() -> Cluster {
@@ -230,47 +210,25 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
     };
     let updates = service.previous_spec.is_some() && service.update_status.is_none();
     if let (true, Some(reason)) = (updates, lock(&shared.pause).clone()) {
-        let status = UpdateStatus {
-            state: UpdateState::Paused,
-            message: reason,
-            ..UpdateStatus::default()
-        };
-        let service = Service {
-            update_status: Some(status),
-            ..service.clone()
-        };
+        let status =
+            UpdateStatus { state: UpdateState::Paused, message: reason, ..UpdateStatus::default() };
+        let service = Service { update_status: Some(status), ..service.clone() };
         return vec![Action::Update(service.into())];
     }
     let mut actions = vec![];
-    let rolls_back = service
-        .update_status
-        .as_ref()
-        .is_some_and(|it| it.state == UpdateState::RollbackStarted);
+    let rolls_back =
+        service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
     if rolls_back {
-        let status = UpdateStatus {
-            state: UpdateState::RollbackCompleted,
-            ..UpdateStatus::default()
-        };
-        let service = Service {
-            update_status: Some(status),
-            ..service.clone()
-        };
+        let status =
+            UpdateStatus { state: UpdateState::RollbackCompleted, ..UpdateStatus::default() };
+        let service = Service { update_status: Some(status), ..service.clone() };
         actions.push(Action::Update(service.into()));
     }
-    for task in state
-        .tasks_of_service(service.id)
-        .filter(|task| task.is_runnable())
-    {
+    for task in state.tasks_of_service(service.id).filter(|task| task.is_runnable()) {
         if task.slot > replicas {
-            actions.push(Action::TaskDesired {
-                task: task.id,
-                desired: TaskState::Remove,
-            });
+            actions.push(Action::TaskDesired { task: task.id, desired: TaskState::Remove });
         } else if task.spec != service.spec.task {
-            actions.push(Action::TaskDesired {
-                task: task.id,
-                desired: TaskState::Shutdown,
-            });
+            actions.push(Action::TaskDesired { task: task.id, desired: TaskState::Shutdown });
         }
     }
     for slot in 1..=replicas {
@@ -288,18 +246,10 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
 fn task(service: &Service, slot: u64, shared: &Shared) -> Task {
     let (state, err) = lock(&shared.task_state).clone();
     // Ended tasks are not restarted, because no test needs it.
-    let desired_state = if state.is_terminal() {
-        TaskState::Shutdown
-    } else {
-        TaskState::Running
-    };
+    let desired_state = if state.is_terminal() { TaskState::Shutdown } else { TaskState::Running };
     Task {
         node_id: (state >= TaskState::Assigned).then(|| NodeId::from_number(1)),
-        status: TaskStatus {
-            state,
-            err,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state, err, ..TaskStatus::default() },
         desired_state,
         ..Task::new(TaskId::generate(&mut OsRandom), service, slot)
     }
@@ -319,10 +269,7 @@ impl MembershipStatus for SingleManager {
         true
     }
     fn managers(&self) -> Vec<RaftMember> {
-        vec![RaftMember {
-            raft_id: 1,
-            addr: "10.0.0.1:2377".to_owned(),
-        }]
+        vec![RaftMember { raft_id: 1, addr: "10.0.0.1:2377".to_owned() }]
     }
     async fn remove_member(&self, _: u64) -> Result<(), String> {
         Err("member is the last one".to_owned())
@@ -344,10 +291,7 @@ impl LeaderRequests for FakeLogs {
 
     async fn logs(&self, _: LogSelector, _: LogOptions) -> Result<LogStream, Error> {
         let state = self.0.state();
-        let task = state
-            .tasks()
-            .next()
-            .ok_or_else(|| Error::Logs("no task".to_owned()))?;
+        let task = state.tasks().next().ok_or_else(|| Error::Logs("no task".to_owned()))?;
         let (stdout, absent) = lock(&self.1.logs).clone();
         let line = |stream, text: String| TaskLogLine {
             service_id: task.service_id,
@@ -366,14 +310,8 @@ impl LeaderRequests for FakeLogs {
             line(LogStreamName::Stderr, "oops".to_owned()),
         ];
         let batches = [
-            LogBatch {
-                lines,
-                incomplete: vec![],
-            },
-            LogBatch {
-                lines: vec![],
-                incomplete: vec![format!("node {absent} is not available")],
-            },
+            LogBatch { lines, incomplete: vec![] },
+            LogBatch { lines: vec![], incomplete: vec![format!("node {absent} is not available")] },
         ];
         Ok(futures::stream::iter(batches.map(Ok)).boxed())
     }
@@ -508,12 +446,7 @@ fn backup_state() -> Vec<u8> {
     use prost::Message as _;
     use proto::store::{Object, Snapshot, object};
     let cluster = object::Object::Cluster(Box::default());
-    let object = Object {
-        object: Some(cluster),
-    };
-    let snapshot = Snapshot {
-        objects: vec![object.encode_to_vec()],
-        ..Snapshot::default()
-    };
+    let object = Object { object: Some(cluster) };
+    let snapshot = Snapshot { objects: vec![object.encode_to_vec()], ..Snapshot::default() };
     snapshot.encode_to_vec()
 }

@@ -22,11 +22,7 @@ fn flags_are_read_as_by_docker() {
         ("-d=true --detach=TRUE --quiet=0", ".Image", "web:1"),
         ("-eA=1 -e B=2", ".Env", "[A=1 B=2]"),
         ("-e SWARM_UNSET", ".Env", "[SWARM_UNSET]"),
-        (
-            "--host db=10.0.0.5 --host n:host-gateway",
-            ".Hosts",
-            "[10.0.0.5 db host-gateway n]",
-        ),
+        ("--host db=10.0.0.5 --host n:host-gateway", ".Hosts", "[10.0.0.5 db host-gateway n]"),
         ("--hostname my_db", ".Hostname", "my_db"),
     ] {
         ok(&daemon, &format!("{create} {flags} web:1"));
@@ -41,10 +37,7 @@ fn flags_are_read_as_by_docker() {
         ("-p 127.0.0.1:8080:80", "127.0.0.1:8080->80/tcp"),
     ] {
         ok(&daemon, &format!("{create} {flags} web:1"));
-        assert_eq!(
-            ok(&daemon, "service ls --format {{.Ports}}"),
-            format!("{ports}\n")
-        );
+        assert_eq!(ok(&daemon, "service ls --format {{.Ports}}"), format!("{ports}\n"));
         ok(&daemon, "service rm web");
     }
     let created = run(&daemon, &format!("{create} -e SWARM_UNSET web:1"));
@@ -66,22 +59,13 @@ fn flags_are_read_as_by_docker() {
 #[test]
 fn missing_nodes_do_not_hide_others() {
     let daemon = Daemon::start();
-    ok(
-        &daemon,
-        "service create --name web --update-monitor 0s web:1",
-    );
+    ok(&daemon, "service create --name web --update-monitor 0s web:1");
     let listed = run(&daemon, "node ps self nosuch --format {{.Name}}");
-    assert_eq!(
-        (out(&listed).as_str(), listed.status.code()),
-        ("web.1\n", Some(1))
-    );
+    assert_eq!((out(&listed).as_str(), listed.status.code()), ("web.1\n", Some(1)));
     assert_eq!(err(&listed), "error: node nosuch not found\n");
     let filter = |node: &str| format!("service ps web -q --filter node={node}");
     assert_eq!(ok(&daemon, &filter("n2")), "");
-    assert_eq!(
-        fails(&daemon, &filter("nosuch"), 1),
-        "error: node nosuch not found\n"
-    );
+    assert_eq!(fails(&daemon, &filter("nosuch"), 1), "error: node nosuch not found\n");
 }
 
 #[test]
@@ -92,9 +76,7 @@ fn link_with_the_name_docker_takes_its_command_lines() {
     let docker = |line: &str| {
         let mut docker = Command::new("timeout");
         docker.arg("30").arg(&link).args(line.split(' '));
-        docker
-            .env("DOCKER_HOST", daemon.host())
-            .env("SWARM_HOST", daemon.host());
+        docker.env("DOCKER_HOST", daemon.host()).env("SWARM_HOST", daemon.host());
         let output = docker.output().unwrap();
         assert!(output.status.success(), "{line}: {}", err(&output));
         out(&output)

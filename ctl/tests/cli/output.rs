@@ -7,25 +7,17 @@ fn partial_archives_are_never_accepted() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("image.tar");
-    let content: Vec<u8> = (0..3_500_000_u32)
-        .map(|n| n.to_le_bytes()[n as usize % 3])
-        .collect();
+    let content: Vec<u8> = (0..3_500_000_u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
     std::fs::write(&file, &content).unwrap();
     let file = file.display();
     let loaded = run(&daemon, &format!("image load {file}"));
     assert_eq!(out(&loaded), "Loaded image: web:1\n");
     assert_eq!(err(&loaded), "warning: skipped db:1\n");
     assert_eq!(daemon.archive(), content);
-    assert_eq!(
-        ok(&daemon, &format!("image load -q -i {file}")),
-        "sha256:00\n"
-    );
+    assert_eq!(ok(&daemon, &format!("image load -q -i {file}")), "sha256:00\n");
     let line = format!("image import -c WORKDIR=/srv {file} base:1");
     assert_eq!(ok(&daemon, &line), "sha256:11\n");
-    assert_eq!(
-        daemon.requests().last().unwrap(),
-        "import base:1 [\"WORKDIR=/srv\"]"
-    );
+    assert_eq!(daemon.requests().last().unwrap(), "import base:1 [\"WORKDIR=/srv\"]");
     assert_eq!(daemon.archive(), content);
     // A directory can be opened but not read.
     let before = daemon.requests().len();
@@ -37,16 +29,10 @@ fn partial_archives_are_never_accepted() {
 #[test]
 fn logs_have_prefixes_and_report_missing_nodes() {
     let daemon = Daemon::start();
-    ok(
-        &daemon,
-        "service create --name web --update-monitor 0s web:1",
-    );
+    ok(&daemon, "service create --name web --update-monitor 0s web:1");
     let logs = run(&daemon, "service logs --no-task-ids -t web");
     assert!(logs.status.success(), "{}", err(&logs));
-    assert_eq!(
-        out(&logs),
-        "2023-11-14T22:13:20.500000000Z web.1@n1 | hello\n"
-    );
+    assert_eq!(out(&logs), "2023-11-14T22:13:20.500000000Z web.1@n1 | hello\n");
     assert!(
         err(&logs).ends_with("warning: incomplete log stream:\n  node n2 is not available\n"),
         "{}",

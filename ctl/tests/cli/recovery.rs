@@ -11,30 +11,18 @@ fn program() -> std::process::Command {
 fn lost_managers_are_replaced_after_confirmation() {
     let daemon = Daemon::start();
     let error = fails(&daemon, "init --force-new-cluster", 2);
-    for words in [
-        "n2 10.0.0.2:2377 does not respond",
-        "cannot prompt for confirmation: use --yes",
-    ] {
+    for words in ["n2 10.0.0.2:2377 does not respond", "cannot prompt for confirmation: use --yes"]
+    {
         assert!(error.contains(words), "{error}");
     }
     let examined = r#"force new cluster dry_run=true force=false listen="" advertise="""#;
     assert_eq!(daemon.requests(), [examined]);
-    let done = ok(
-        &daemon,
-        "init --force-new-cluster --yes --force --advertise-addr 10.0.0.9",
-    );
-    assert!(
-        done.starts_with("Swarm recovered: current node (node-id)"),
-        "{done}"
-    );
+    let done = ok(&daemon, "init --force-new-cluster --yes --force --advertise-addr 10.0.0.9");
+    assert!(done.starts_with("Swarm recovered: current node (node-id)"), "{done}");
     let requests = daemon.requests();
     let replaced = r#"force new cluster dry_run=false force=true listen="" advertise="10.0.0.9""#;
     assert_eq!(requests.last().unwrap(), replaced);
-    for line in [
-        "init --yes",
-        "init --force",
-        "init --force-new-cluster --autolock",
-    ] {
+    for line in ["init --yes", "init --force", "init --force-new-cluster --autolock"] {
         fails(&daemon, line, 2);
     }
 }
@@ -58,27 +46,16 @@ impl Files {
 fn backups_are_written_and_verified() {
     let daemon = Daemon::start();
     let files = Files::new();
-    let (key, wrong, file) = (
-        files.path("key"),
-        files.path("wrong"),
-        files.path("swarm.backup"),
-    );
+    let (key, wrong, file) = (files.path("key"), files.path("wrong"), files.path("swarm.backup"));
     std::fs::write(&wrong, "battery staple\n").unwrap();
     let error = fails(&daemon, &format!("backup {file}"), 2);
     assert!(error.contains("use --key-file FILE"), "{error}");
     let written = ok(&daemon, &format!("backup --key-file {key} {file}"));
-    assert!(
-        written.contains("swarm cluster-id with 3 services"),
-        "{written}"
-    );
+    assert!(written.contains("swarm cluster-id with 3 services"), "{written}");
     let verify = format!("backup verify --key-file {key} {file}");
     let verified = ok(&daemon, &verify);
     assert!(verified.contains("valid, created"), "{verified}");
-    let error = fails(
-        &daemon,
-        &format!("backup verify --key-file {wrong} {file}"),
-        1,
-    );
+    let error = fails(&daemon, &format!("backup verify --key-file {wrong} {file}"), 1);
     assert!(error.contains("wrong passphrase"), "{error}");
     let error = fails(&daemon, &format!("restore --key-file {key} {file}"), 1);
     assert!(error.contains("this node is part of swarm"), "{error}");
@@ -96,11 +73,8 @@ fn backups_are_written_and_verified() {
     // Without a daemon, files can still be verified.
     std::fs::write(&file, complete).unwrap();
     drop(daemon);
-    let verified = program()
-        .args(["-H", "unix:///nowhere"])
-        .args(verify.split(' '))
-        .output()
-        .unwrap();
+    let verified =
+        program().args(["-H", "unix:///nowhere"]).args(verify.split(' ')).output().unwrap();
     assert!(verified.status.success(), "{verified:?}");
 }
 
@@ -109,10 +83,7 @@ fn repeated_backups_replace_the_oldest_ones() {
     let daemon = Daemon::start();
     let files = Files::new();
     let (key, series) = (files.path("key"), files.path("series.backup"));
-    ok(
-        &daemon,
-        &format!("backup --key-file {key} --keep 1 {series}"),
-    );
+    ok(&daemon, &format!("backup --key-file {key} --keep 1 {series}"));
     let names = || {
         let entries = std::fs::read_dir(files.0.path()).unwrap().flatten();
         let names = entries.map(|entry| entry.file_name().into_string().unwrap());
@@ -142,10 +113,7 @@ fn machine_that_replaces_a_node_receives_its_own_token() {
     let daemon = Daemon::start();
     let shown = ok(&daemon, "token create --node n2");
     assert!(shown.contains("To replace node "), "{shown}");
-    assert!(
-        shown.contains("    swarmctl join --token SWMTKN-1-"),
-        "{shown}"
-    );
+    assert!(shown.contains("    swarmctl join --token SWMTKN-1-"), "{shown}");
     let output = run(&daemon, "token create --node n2 --uses 3");
     assert_eq!(output.status.code(), Some(2));
 }

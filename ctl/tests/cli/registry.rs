@@ -16,10 +16,7 @@ fn manifests_of_all_platforms_are_shown() {
     registry.push_index("team/web", "2", &[image("amd64"), image("arm64")]);
     let daemon = Daemon::start();
     let inspect = |flags: &str, tag: &str| -> Value {
-        let line = format!(
-            "manifest inspect {flags} {}/team/web:{tag}",
-            registry.host()
-        );
+        let line = format!("manifest inspect {flags} {}/team/web:{tag}", registry.host());
         let text = ok(&daemon, &line);
         assert!(text.contains("\n\t"), "{text}");
         serde_json::from_str(&text).unwrap()
@@ -30,9 +27,7 @@ fn manifests_of_all_platforms_are_shown() {
     assert!(single["OCIManifest"]["config"].is_object(), "{single}");
     let list = inspect("", "2");
     let found = list["manifests"].as_array().unwrap();
-    let platforms = found
-        .iter()
-        .map(|it| it["platform"]["architecture"].as_str());
+    let platforms = found.iter().map(|it| it["platform"]["architecture"].as_str());
     let platforms: Vec<_> = platforms.flatten().collect();
     // The first one describes how the image was built.
     assert_eq!(platforms, ["unknown", "amd64", "arm64"]);
@@ -57,31 +52,18 @@ fn manifest_list_combines_images_of_several_repositories() {
         let error = err(&run_with_home(home.path(), &line(text)));
         assert!(error.contains(reason), "{text}: {error}");
     };
-    refused(
-        "create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/nope",
-        "not found",
-    );
+    refused("create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/nope", "not found");
     refused("push REGISTRY/team/web:1", "does not exist");
     done("create REGISTRY/team/web:1 REGISTRY/team/web:amd64 REGISTRY/other/web:arm");
-    refused(
-        "create REGISTRY/team/web:1 REGISTRY/other/web:index",
-        "--amend",
-    );
+    refused("create REGISTRY/team/web:1 REGISTRY/other/web:index", "--amend");
     done("create -a REGISTRY/team/web:1 REGISTRY/other/web:index REGISTRY/team/web:amd64");
     done("annotate --variant v7 REGISTRY/team/web:1 REGISTRY/other/web:arm");
-    refused(
-        "annotate --os linux REGISTRY/team/web:1 REGISTRY/nope",
-        "not in the list",
-    );
-    refused(
-        "annotate --arch aarch64 REGISTRY/team/web:1 REGISTRY/other/web:arm",
-        "arm64",
-    );
+    refused("annotate --os linux REGISTRY/team/web:1 REGISTRY/nope", "not in the list");
+    refused("annotate --arch aarch64 REGISTRY/team/web:1 REGISTRY/other/web:arm", "arm64");
     let local: Value = serde_json::from_str(&done("inspect REGISTRY/team/web:1")).unwrap();
     let entries = local["manifests"].as_array().unwrap();
-    let architectures = entries
-        .iter()
-        .filter_map(|entry| entry["platform"]["architecture"].as_str());
+    let architectures =
+        entries.iter().filter_map(|entry| entry["platform"]["architecture"].as_str());
     assert_eq!(architectures.collect::<Vec<_>>(), ["arm", "s390x", "amd64"]);
     assert_eq!(entries[0]["platform"]["variant"], "v7");
     assert_eq!(entries[0]["digest"], arm.to_string());
@@ -89,9 +71,6 @@ fn manifest_list_combines_images_of_several_repositories() {
     let printed = done("push --purge REGISTRY/team/web:1");
     let (_, pushed) = registry.manifest("team/web", "1").unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&pushed).unwrap(), local);
-    assert!(
-        printed.ends_with(&format!("\n{}\n", oci::Digest::of(&pushed))),
-        "{printed}"
-    );
+    assert!(printed.ends_with(&format!("\n{}\n", oci::Digest::of(&pushed))), "{printed}");
     refused("rm REGISTRY/team/web:1", "does not exist");
 }

@@ -9,47 +9,27 @@ fn create_waits_and_prints_only_id() {
     let created = run(&daemon, line);
     assert!(created.status.success(), "{}", err(&created));
     assert_eq!(out(&created).trim().len(), 25, "{}", out(&created));
-    assert!(
-        err(&created).contains("overall progress: 3 out of 3 tasks"),
-        "{}",
-        err(&created)
-    );
-    assert!(
-        err(&created).ends_with("verify: Service web converged\n"),
-        "{}",
-        err(&created)
-    );
+    assert!(err(&created).contains("overall progress: 3 out of 3 tasks"), "{}", err(&created));
+    assert!(err(&created).ends_with("verify: Service web converged\n"), "{}", err(&created));
     let id = out(&created).trim().to_owned();
     assert_eq!(
-        ok(
-            &daemon,
-            "service ls --format {{.Name}},{{.Replicas}},{{.Mode}},{{.Image}}"
-        ),
+        ok(&daemon, "service ls --format {{.Name}},{{.Replicas}},{{.Mode}},{{.Image}}"),
         "web,3/3,replicated,web:1\n"
     );
     assert_eq!(ok(&daemon, "service ls -q"), format!("{id}\n"));
     let names = ok(&daemon, "service ps web --format {{.Name}}@{{.Node}}");
     assert_eq!(names, "web.1@n1\nweb.2@n1\nweb.3@n1\n");
     let args = "{{json .Spec.TaskTemplate.ContainerSpec.Args}}";
-    let inspected = command(&daemon, "service inspect --format")
-        .arg(args)
-        .arg(&id[..8])
-        .output();
+    let inspected = command(&daemon, "service inspect --format").arg(args).arg(&id[..8]).output();
     assert_eq!(out(&inspected.unwrap()), "[\"serve\",\"--loud\"]\n");
     assert_eq!(ok(&daemon, "service rm web"), "web\n");
-    assert_eq!(
-        fails(&daemon, "service inspect web", 1),
-        "error: service web not found\n"
-    );
+    assert_eq!(fails(&daemon, "service inspect web", 1), "error: service web not found\n");
 }
 
 #[test]
 fn scale_update_and_rollback_wait_for_convergence() {
     let daemon = Daemon::start();
-    ok(
-        &daemon,
-        "service create -d --name web --update-monitor 0s --rollback-monitor 0s web:1",
-    );
+    ok(&daemon, "service create -d --name web --update-monitor 0s --rollback-monitor 0s web:1");
     ok(&daemon, "service update -d --replicas 2 --replicas 3 web");
     assert_eq!(ok(&daemon, "service ls --format {{.Replicas}}"), "3/3\n");
     assert_eq!(ok(&daemon, "service scale web=4"), "web scaled to 4\n");
@@ -58,10 +38,7 @@ fn scale_update_and_rollback_wait_for_convergence() {
     assert!(updated.status.success(), "{}", err(&updated));
     assert!(err(&updated).contains("converged"), "{}", err(&updated));
     assert_eq!(
-        ok(
-            &daemon,
-            "service ps web --filter desired-state=running --format {{.Image}}"
-        ),
+        ok(&daemon, "service ps web --filter desired-state=running --format {{.Image}}"),
         "web:2\n".repeat(4)
     );
     ok(&daemon, "service rollback web");
@@ -75,10 +52,7 @@ fn scale_update_and_rollback_wait_for_convergence() {
 #[test]
 fn waiting_shows_reasons_and_can_be_interrupted() {
     let daemon = Daemon::start();
-    daemon.set_tasks(
-        TaskState::Pending,
-        "no suitable node (scheduling constraints not satisfied)",
-    );
+    daemon.set_tasks(TaskState::Pending, "no suitable node (scheduling constraints not satisfied)");
     let mut child = command(&daemon, "service create --name web web:1")
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -87,25 +61,13 @@ fn waiting_shows_reasons_and_can_be_interrupted() {
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut shown = String::new();
     while !shown.contains("no suitable node (scheduling constraints not satisfied)") {
-        assert!(
-            stderr.read_line(&mut shown).unwrap() > 0,
-            "it ended early: {shown}"
-        );
+        assert!(stderr.read_line(&mut shown).unwrap() > 0, "it ended early: {shown}");
     }
     assert!(shown.contains("0 out of 1 tasks"), "{shown}");
     let kill = format!("kill -INT {}", child.id());
-    assert!(
-        Command::new("sh")
-            .args(["-c", &kill])
-            .status()
-            .unwrap()
-            .success()
-    );
+    assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
     stderr.read_to_string(&mut shown).unwrap();
-    assert!(
-        shown.contains("Operation continuing in background."),
-        "{shown}"
-    );
+    assert!(shown.contains("Operation continuing in background."), "{shown}");
     assert_eq!(child.wait().unwrap().code(), Some(130));
     assert_eq!(
         ok(&daemon, "service ls --format {{.Replicas}}"),
@@ -118,16 +80,9 @@ fn waiting_shows_reasons_and_can_be_interrupted() {
 fn waiting_ends_at_its_timeout() {
     let daemon = Daemon::start();
     daemon.set_tasks(TaskState::Pending, "no suitable node");
-    let error = fails(
-        &daemon,
-        "service create --name web --wait-timeout 50ms web:1",
-        1,
-    );
+    let error = fails(&daemon, "service create --name web --wait-timeout 50ms web:1", 1);
     assert!(error.contains("timed out after 50ms"), "{error}");
-    assert_eq!(
-        ok(&daemon, "service ls --format {{.Name}} --stale"),
-        "web\n"
-    );
+    assert_eq!(ok(&daemon, "service ls --format {{.Name}} --stale"), "web\n");
 }
 
 #[test]

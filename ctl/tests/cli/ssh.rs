@@ -33,13 +33,7 @@ impl Ssh {
         for key in ["host", "user"] {
             let mut generate = Command::new("ssh-keygen");
             generate.args(["-q", "-t", "ed25519", "-N", "", "-f"]);
-            assert!(
-                generate
-                    .arg(dir.path().join(key))
-                    .status()
-                    .unwrap()
-                    .success()
-            );
+            assert!(generate.arg(dir.path().join(key)).status().unwrap().success());
         }
         let programs = Path::new(env!("CARGO_BIN_EXE_swarmctl")).parent().unwrap();
         write(
@@ -58,10 +52,7 @@ impl Ssh {
             ),
         );
         // The configuration of the user who runs the test must not matter.
-        write(
-            "ssh",
-            format!("#!/bin/sh\nexec /usr/bin/ssh -F {here}/config \"$@\"\n"),
-        );
+        write("ssh", format!("#!/bin/sh\nexec /usr/bin/ssh -F {here}/config \"$@\"\n"));
         let program = dir.path().join("ssh");
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(program, mode).unwrap();
@@ -95,16 +86,7 @@ fn cluster_is_managed_over_ssh() {
 
     let created = ssh.run(&["context", "create", "lab", "--host", &host]);
     assert!(created.status.success(), "{}", err(&created));
-    let service = [
-        "--context",
-        "lab",
-        "service",
-        "create",
-        "-d",
-        "--name",
-        "web",
-        "web:1",
-    ];
+    let service = ["--context", "lab", "service", "create", "-d", "--name", "web", "web:1"];
     let created = ssh.run(&service);
     assert!(created.status.success(), "{}", err(&created));
     assert_eq!(ok(&daemon, "service ls --format {{.Name}}"), "web\n");
@@ -116,22 +98,12 @@ fn unreachable_daemons_are_explained() {
     let missing = ssh.run(&["-H", "ssh://root@manager/run/no.sock", "node", "ls"]);
     assert_eq!(missing.status.code(), Some(1));
     let text = err(&missing);
-    assert!(
-        text.contains("socket /run/no.sock does not exist"),
-        "{text}"
-    );
-    assert!(
-        text.contains("cannot connect to the daemon on manager"),
-        "{text}"
-    );
+    assert!(text.contains("socket /run/no.sock does not exist"), "{text}");
+    assert!(text.contains("cannot connect to the daemon on manager"), "{text}");
 
     std::fs::remove_file(ssh.0.path().join("user")).unwrap();
     let refused = ssh.run(&["-H", "ssh://root@manager", "node", "ls"]);
-    assert!(
-        err(&refused).contains("try `ssh manager`"),
-        "{}",
-        err(&refused)
-    );
+    assert!(err(&refused).contains("try `ssh manager`"), "{}", err(&refused));
 }
 
 #[test]
@@ -141,8 +113,5 @@ fn version_shows_client_and_daemon() {
     assert!(version.contains("Client:\n Version: "), "{version}");
     assert!(version.contains("Server:\n Version: "), "{version}");
     let json = ok(&daemon, "version --format {{.Client.Version}}");
-    assert_eq!(
-        json.trim().split('+').next(),
-        Some(env!("CARGO_PKG_VERSION"))
-    );
+    assert_eq!(json.trim().split('+').next(), Some(env!("CARGO_PKG_VERSION")));
 }

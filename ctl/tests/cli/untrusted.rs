@@ -49,14 +49,8 @@ fn untrusted_text_is_escaped_in_every_command() {
         check(line, &(out(&output) + &err(&output)));
     }
     // A single field may have several lines, for scripts, but still no escape sequences.
-    let hostname = ok(
-        &daemon,
-        "node inspect --format {{.Description.Hostname}} self",
-    );
-    assert!(
-        hostname.ends_with("\\u202ex\r\nforged\tReady\\u009b2J\n"),
-        "{hostname:?}"
-    );
+    let hostname = ok(&daemon, "node inspect --format {{.Description.Hostname}} self");
+    assert!(hostname.ends_with("\\u202ex\r\nforged\tReady\\u009b2J\n"), "{hostname:?}");
 
     // The escaped text is there, so the commands above did receive it.
     assert!(ok(&daemon, "node ls").contains(r"n1\u001b[2J\u001b]52;c;eA==\u0007\u202ex\r\nforged"));
@@ -67,16 +61,9 @@ fn untrusted_text_is_escaped_in_every_command() {
 
     daemon.pause_updates(HOSTILE);
     let update = run(&daemon, "service update --image web:2 web");
-    assert!(
-        err(&update).contains(r"paused: \u001b[2J"),
-        "{}",
-        err(&update)
-    );
+    assert!(err(&update).contains(r"paused: \u001b[2J"), "{}", err(&update));
     check("service update", &err(&update));
-    check(
-        "service inspect",
-        &ok(&daemon, "service inspect --pretty web"),
-    );
+    check("service inspect", &ok(&daemon, "service inspect --pretty web"));
 }
 
 #[test]

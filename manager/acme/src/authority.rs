@@ -29,18 +29,14 @@ const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 /// Checks the address and the root of an authority, without contacting it.
 pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     let url = &settings.acme_directory;
-    let is_https = url
-        .parse::<Uri>()
-        .is_ok_and(|it| it.scheme_str() == Some("https"));
+    let is_https = url.parse::<Uri>().is_ok_and(|it| it.scheme_str() == Some("https"));
     if !url.is_empty() && (!is_https || url.len() > URL_BYTES_MAX) {
         return Err(Error::invalid("the directory must be an https:// URL"));
     }
     match settings.acme_root.len() {
         0 => Ok(()),
         ..=ROOT_BYTES_MAX if !settings.acme_root.contains("PRIVATE KEY") => {
-            internet::trusted(&settings.acme_root)
-                .map(drop)
-                .map_err(Error::invalid)
+            internet::trusted(&settings.acme_root).map(drop).map_err(Error::invalid)
         }
         _ => Err(Error::Invalid(format!(
             "the root must have at most {ROOT_BYTES_MAX} bytes, and no private key"
@@ -102,26 +98,16 @@ impl Authority {
     /// Finds the account by its key. An authority that has lost it registers it again.
     pub(crate) async fn account(&self) -> Result<Account, Error> {
         let der = PrivatePkcs8KeyDer::from(self.key.as_slice());
-        let key = (
-            Key::from_pkcs8_der(der.clone_key())?,
-            der.clone_key().into(),
-        );
+        let key = (Key::from_pkcs8_der(der.clone_key())?, der.clone_key().into());
         let builder = Account::builder_with_http(Box::new(self.clone()));
-        Ok(builder
-            .create_from_key(key, self.directory.clone())
-            .await?
-            .0)
+        Ok(builder.create_from_key(key, self.directory.clone()).await?.0)
     }
 
     /// A client for the requests that need no account.
     pub(crate) async fn anonymous(&self) -> Result<Account, Error> {
         let builder = Account::builder_with_http(Box::new(self.clone()));
         Ok(builder
-            .from_parts(
-                String::new(),
-                self.key.as_slice().into(),
-                self.directory.clone(),
-            )
+            .from_parts(String::new(), self.key.as_slice().into(), self.directory.clone())
             .await?)
     }
 
@@ -131,25 +117,18 @@ impl Authority {
     }
 
     async fn terms(&self) -> Result<String, Error> {
-        let request = Request::get(&self.directory)
-            .header(USER_AGENT, "swarmd")
-            .body(Bytes::new());
+        let request = Request::get(&self.directory).header(USER_AGENT, "swarmd").body(Bytes::new());
         let response = self.send(request.map_err(Error::invalid)?).await;
         let response = response.map_err(|error| Error::Unavailable(error.to_string()))?;
         let directory: serde_json::Value =
             serde_json::from_slice(response.body()).unwrap_or_default();
-        let terms = directory["meta"]["termsOfService"]
-            .as_str()
-            .filter(|it| it.len() <= URL_BYTES_MAX);
+        let terms =
+            directory["meta"]["termsOfService"].as_str().filter(|it| it.len() <= URL_BYTES_MAX);
         Ok(terms.unwrap_or_default().to_owned())
     }
 
     async fn send(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
-        let server = request
-            .uri()
-            .authority()
-            .map(ToString::to_string)
-            .unwrap_or_default();
+        let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let failed =
             |problem: String| io::Error::other(format!("request to {server} failed: {problem}"));
         if request.uri().scheme_str() != Some("https") {
@@ -165,8 +144,7 @@ impl Authority {
         // The library would add any number to the clock of the machine, and requires one for renewal information.
         let header = response.headers_mut().insert(RETRY_AFTER, 0.into());
         let at = header.and_then(|it| retry_time(it.to_str().ok()?, self.system.now()));
-        self.retry_after
-            .store(at.unwrap_or_default().0, Ordering::Relaxed);
+        self.retry_after.store(at.unwrap_or_default().0, Ordering::Relaxed);
         match response.status() {
             status if status.is_success() || response.body().starts_with(b"{") => Ok(response),
             status => Err(failed(format!("status {status}"))),
@@ -194,12 +172,7 @@ impl HttpClient for Authority {
 
 /// Parses seconds or a date.
 fn retry_time(header: &str, now: Timestamp) -> Option<Timestamp> {
-    let date = || {
-        httpdate::parse_http_date(header)
-            .ok()?
-            .duration_since(UNIX_EPOCH)
-            .ok()
-    };
+    let date = || httpdate::parse_http_date(header).ok()?.duration_since(UNIX_EPOCH).ok();
     let delay = match header.trim().parse() {
         Ok(secs) => Duration::from_secs(secs),
         Err(_) => date()?.saturating_sub(now.since(Timestamp::default())),

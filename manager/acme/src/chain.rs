@@ -29,41 +29,25 @@ impl Chain {
         }
         let file = PemFile::new("the same file", pem);
         let key = tls_client::certified_key(&file, &file);
-        let leaf = key
-            .map_err(|error| Error::Invalid(error.reason))?
-            .cert
-            .swap_remove(0);
+        let leaf = key.map_err(|error| Error::Invalid(error.reason))?.cert.swap_remove(0);
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(Error::invalid)?;
         let extension = parsed.subject_alternative_name().map_err(Error::invalid)?;
-        let names = extension
-            .iter()
-            .flat_map(|it| &it.value.general_names)
-            .filter_map(|name| match name {
+        let names =
+            extension.iter().flat_map(|it| &it.value.general_names).filter_map(|name| match name {
                 GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
                 _ => None,
             });
         let names: Vec<String> = names.collect();
-        let wildcard = host
-            .split_once('.')
-            .map(|(_, parent)| format!("*.{parent}"));
-        if !names
-            .iter()
-            .any(|name| name == host || Some(name) == wildcard.as_ref())
-        {
+        let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+        if !names.iter().any(|name| name == host || Some(name) == wildcard.as_ref()) {
             return Err(Error::Invalid(format!(
                 "the certificate is not for {host}: its subject alternative names are {names:?}"
             )));
         }
         let time = |at: ASN1Time| from_unix(at.timestamp());
-        let (not_before, not_after) = (
-            time(parsed.validity().not_before),
-            time(parsed.validity().not_after),
-        );
-        Ok(Self {
-            not_before,
-            not_after,
-            leaf,
-        })
+        let (not_before, not_after) =
+            (time(parsed.validity().not_before), time(parsed.validity().not_after));
+        Ok(Self { not_before, not_after, leaf })
     }
 
     /// Whether clients accept its dates at this time.
@@ -75,9 +59,5 @@ impl Chain {
 
 /// Times that a [`Timestamp`] cannot hold become its limits.
 pub(crate) fn from_unix(secs: i64) -> Timestamp {
-    Timestamp(
-        u64::try_from(secs)
-            .unwrap_or(0)
-            .saturating_mul(1_000_000_000),
-    )
+    Timestamp(u64::try_from(secs).unwrap_or(0).saturating_mul(1_000_000_000))
 }

@@ -54,37 +54,25 @@ pub struct HostInternet;
 impl Internet for HostInternet {
     async fn request(&self, request: Request<Bytes>, root: String) -> io::Result<Response<Bytes>> {
         let url = request.uri().clone();
-        let host = url
-            .host()
-            .unwrap_or_default()
-            .trim_matches(['[', ']'])
-            .to_owned();
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let is_plain = url.scheme_str() == Some("http");
         let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
         let stream = background::dial_host(&host, port).await?;
         if is_plain {
             return exchange(Box::new(stream), request).await;
         }
-        let trusted = background::blocking(move || trusted(&root))
-            .await
-            .map_err(io::Error::other)?;
+        let trusted =
+            background::blocking(move || trusted(&root)).await.map_err(io::Error::other)?;
         let config =
             tls_client::config(Arc::new(trusted), None, false).map_err(io::Error::other)?;
         let name = host.try_into().map_err(io::Error::other)?;
-        let stream = TlsConnector::from(Arc::new(config))
-            .connect(name, stream)
-            .await?;
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         exchange(Box::new(stream), request).await
     }
 
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
         let found = tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host((host, 0))).await;
-        found
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|it| it.ip())
-            .collect()
+        found.into_iter().flatten().flatten().map(|it| it.ip()).collect()
     }
 }
 
@@ -106,16 +94,8 @@ async fn exchange(
     mut request: Request<Bytes>,
 ) -> io::Result<Response<Bytes>> {
     let url = std::mem::take(request.uri_mut());
-    *request.uri_mut() = url
-        .path_and_query()
-        .cloned()
-        .map(Into::into)
-        .unwrap_or_default();
-    let host = url
-        .authority()
-        .map_or("", |it| it.as_str())
-        .try_into()
-        .map_err(io::Error::other)?;
+    *request.uri_mut() = url.path_and_query().cloned().map(Into::into).unwrap_or_default();
+    let host = url.authority().map_or("", |it| it.as_str()).try_into().map_err(io::Error::other)?;
     request.headers_mut().entry(HOST).or_insert(host);
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
@@ -125,10 +105,8 @@ async fn exchange(
             .await
             .map_err(io::Error::other)?
             .into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX)
-            .collect()
-            .await
-            .map_err(io::Error::other)?;
+        let body =
+            Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
     // The connection ends with the sender, which reports its errors.

@@ -46,12 +46,7 @@ impl Issuer {
             });
             due.retain(|host, _| !busy.contains(host));
             let rested = |(host, at): (String, Timestamp)| {
-                (
-                    ended
-                        .get(&host)
-                        .map_or(at, |(end, _)| end.plus(REST).max(at)),
-                    host,
-                )
+                (ended.get(&host).map_or(at, |(end, _)| end.plus(REST).max(at)), host)
             };
             let mut queue: BTreeSet<_> = due.into_iter().map(rested).collect();
             let mut delay = None;
@@ -90,14 +85,8 @@ impl Issuer {
     async fn changed(&self, watch: &mut Watch, monitor: &LoopMonitor, jobs: usize) {
         while let Event::Commit(commit) = watch.next().await {
             monitor.record_run(self.system.now(), commit.version, jobs);
-            let mut kinds = commit
-                .changes
-                .iter()
-                .map(|change| change.object().id().kind());
-            let has_account = commit
-                .state
-                .cluster()
-                .is_some_and(|it| it.acme_account.is_some());
+            let mut kinds = commit.changes.iter().map(|change| change.object().id().kind());
+            let has_account = commit.state.cluster().is_some_and(|it| it.acme_account.is_some());
             if has_account
                 && kinds
                     .any(|kind| matches!(kind, Kind::Service | Kind::Cluster | Kind::Certificate))
@@ -116,9 +105,7 @@ impl Issuer {
             drop(state);
             return Box::pin(job.run()).await;
         }
-        if let Some(old) = state
-            .certificate(host)
-            .filter(|it| kept_until(it) <= self.system.now())
+        if let Some(old) = state.certificate(host).filter(|it| kept_until(it) <= self.system.now())
         {
             let removal = Action::Remove {
                 id: ObjectId::Certificate(old.id),
@@ -131,30 +118,17 @@ impl Issuer {
 }
 
 fn is_needed(state: &State, host: &str) -> bool {
-    state
-        .routes_of_host(host)
-        .any(|(route, _)| route.tls == Tls::Auto)
+    state.routes_of_host(host).any(|(route, _)| route.tls == Tls::Auto)
 }
 
 /// A route that returns finds its certificate, its open order and its failures, and so costs no quota.
 fn kept_until(certificate: &Certificate) -> Timestamp {
-    let expiry = certificate
-        .issued
-        .as_ref()
-        .map(|it| it.not_after)
-        .unwrap_or_default();
-    expiry.max(
-        certificate
-            .meta
-            .updated_at
-            .plus(Duration::from_hours(7 * 24)),
-    )
+    let expiry = certificate.issued.as_ref().map(|it| it.not_after).unwrap_or_default();
+    expiry.max(certificate.meta.updated_at.plus(Duration::from_hours(7 * 24)))
 }
 
 fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
-    let unused = state
-        .certificates()
-        .filter(|it| !is_needed(state, &it.host));
+    let unused = state.certificates().filter(|it| !is_needed(state, &it.host));
     let mut times: BTreeMap<_, _> = unused.map(|it| (it.host.clone(), kept_until(it))).collect();
     if let Some(settings) = state.cluster().and_then(|cluster| cluster.acme()) {
         for (route, _) in state.routes().filter(|(route, _)| route.tls == Tls::Auto) {
@@ -168,8 +142,5 @@ fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
 }
 
 fn versions(state: &State, host: &str) -> Versions {
-    [
-        state.cluster().map(|it| it.meta.version),
-        state.certificate(host).map(|it| it.meta.version),
-    ]
+    [state.cluster().map(|it| it.meta.version), state.certificate(host).map(|it| it.meta.version)]
 }

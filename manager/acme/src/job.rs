@@ -47,9 +47,8 @@ pub(crate) struct Job<'a> {
 
 impl<'a> Job<'a> {
     pub(crate) fn new(issuer: &'a Issuer, state: &State, host: &str) -> Result<Self, Error> {
-        let parts = state
-            .cluster()
-            .and_then(|it| Some((it, it.acme()?, it.acme_account.as_ref()?)));
+        let parts =
+            state.cluster().and_then(|it| Some((it, it.acme()?, it.acme_account.as_ref()?)));
         let (cluster, settings, account) =
             parts.ok_or_else(|| Error::invalid("the swarm has no authority"))?;
         let store_key = StoreKey::try_from(cluster.content_key.bytes())?;
@@ -94,9 +93,7 @@ impl<'a> Job<'a> {
         } else if self.resolve().await && self.certificate.failures.next_at <= self.now() {
             let ordered = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order())).await;
             match ordered.unwrap_or_else(|_| {
-                Err(Error::Unavailable(
-                    "the authority did not finish the order in time".to_owned(),
-                ))
+                Err(Error::Unavailable("the authority did not finish the order in time".to_owned()))
             }) {
                 Ok(()) => tracing::info!(host = self.certificate.host, "received a certificate"),
                 Err(error @ Error::Store(_)) => return Err(error),
@@ -112,18 +109,12 @@ impl<'a> Job<'a> {
 
     /// The certificate of this authority.
     fn present(&self) -> Option<&Issued> {
-        self.certificate
-            .issued
-            .as_ref()
-            .filter(|it| it.directory == self.certificate.directory)
+        self.certificate.issued.as_ref().filter(|it| it.directory == self.certificate.directory)
     }
 
     fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
-        let chain = Chain::check(
-            &self.open(&self.present()?.pem).ok()?,
-            &self.certificate.host,
-        )
-        .ok()?;
+        let chain =
+            Chain::check(&self.open(&self.present()?.pem).ok()?, &self.certificate.host).ok()?;
         CertificateIdentifier::try_from(&chain.leaf).ok()
     }
 
@@ -155,12 +146,7 @@ impl<'a> Job<'a> {
 
     /// Returns whether the host has an address.
     async fn resolve(&mut self) -> bool {
-        let Certificate {
-            host,
-            addresses,
-            failures,
-            ..
-        } = &mut self.certificate;
+        let Certificate { host, addresses, failures, .. } = &mut self.certificate;
         let found = self.issuer.internet.resolve(host.clone()).await;
         if found.is_empty() {
             NO_ADDRESS.clone_into(&mut failures.error);
@@ -177,12 +163,7 @@ impl<'a> Job<'a> {
     fn record_failure(&mut self, error: &Error) {
         let (text, now) = (failure::chain(error), self.now());
         tracing::warn!(host = self.certificate.host, error = ?text, "failed to order a certificate");
-        schedule::record_failure(
-            &mut self.certificate,
-            text,
-            self.authority.retry_after(),
-            now,
-        );
+        schedule::record_failure(&mut self.certificate, text, self.authority.retry_after(), now);
         let failures = &self.certificate.failures;
         if !matches!(error, Error::Unavailable(_))
             || failures.count.is_multiple_of(FAILURES_PER_ORDER)
@@ -195,28 +176,19 @@ impl<'a> Job<'a> {
     async fn order(&mut self) -> Result<(), Error> {
         let account = self.authority.account().await?;
         let (mut order, key) = match &self.certificate.order {
-            Some(open) => (
-                account.order(open.url.clone()).await?,
-                self.open(&open.key)?,
-            ),
+            Some(open) => (account.order(open.url.clone()).await?, self.open(&open.key)?),
             None => {
                 let key = Plain::new(KeyPair::generate()?.serialize_pem().into_bytes());
                 let order = self.new_order(&account).await?;
-                self.certificate.order = Some(OpenOrder {
-                    url: order.url().to_owned(),
-                    key: self.seal(key.clone())?,
-                });
+                self.certificate.order =
+                    Some(OpenOrder { url: order.url().to_owned(), key: self.seal(key.clone())? });
                 self.save().await?;
                 (order, key)
             }
         };
         let chain = self.complete(&mut order, &key).await?;
         let pem = Plain::new([chain.as_bytes(), b"\n", &key].concat());
-        let Chain {
-            not_before,
-            not_after,
-            ..
-        } = Chain::check(&pem, &self.certificate.host)?;
+        let Chain { not_before, not_after, .. } = Chain::check(&pem, &self.certificate.host)?;
         self.certificate.issued = Some(Issued {
             pem: self.seal(pem)?,
             not_before,
@@ -232,10 +204,7 @@ impl<'a> Job<'a> {
     async fn new_order(&self, account: &Account) -> Result<Order, Error> {
         let names = [Identifier::Dns(self.certificate.host.clone())];
         if let Some(old) = self.identifier() {
-            match account
-                .new_order(&NewOrder::new(&names).replaces(old))
-                .await
-            {
+            match account.new_order(&NewOrder::new(&names).replaces(old)).await {
                 // The authority lacks ARI, or knows of another replacement, as after the restore of a backup.
                 Err(_) if !self.authority.retry_after().is_set() => {}
                 result => return Ok(result?),
@@ -280,9 +249,7 @@ impl<'a> Job<'a> {
             .routes_of_host(&self.certificate.host)
             .all(|(it, _)| it.tls != types::route::Tls::Auto)
         {
-            return Err(Error::Unavailable(
-                "the route was removed during the order".to_owned(),
-            ));
+            return Err(Error::Unavailable("the route was removed during the order".to_owned()));
         }
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -301,15 +268,10 @@ impl<'a> Job<'a> {
     async fn until_proxies_answer(&self) {
         loop {
             let state = self.issuer.store.state();
-            let ready = state
-                .proxy_nodes()
-                .filter(|node| node.status.state == NodeState::Ready);
+            let ready = state.proxy_nodes().filter(|node| node.status.state == NodeState::Ready);
             let addrs =
                 ready.filter_map(|node| Some(SocketAddr::new(node.status.addr?, self.http_port)));
-            let probes: Vec<_> = addrs
-                .take(PROXIES_MAX)
-                .map(|addr| self.answers(addr))
-                .collect();
+            let probes: Vec<_> = addrs.take(PROXIES_MAX).map(|addr| self.answers(addr)).collect();
             if !probes.is_empty() && !futures::future::join_all(probes).await.contains(&false) {
                 return;
             }
@@ -322,17 +284,11 @@ impl<'a> Job<'a> {
         let request = http::Request::get(format!(
             "http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader"
         ));
-        let Ok(request) = request
-            .header(HOST, &self.certificate.host)
-            .body(Bytes::new())
-        else {
+        let Ok(request) = request.header(HOST, &self.certificate.host).body(Bytes::new()) else {
             return true;
         };
-        let response = timeout(
-            PROXY_TIMEOUT,
-            self.issuer.internet.request(request, String::new()),
-        )
-        .await;
+        let response =
+            timeout(PROXY_TIMEOUT, self.issuer.internet.request(request, String::new())).await;
         response.ok().is_none_or(|it| {
             it.is_ok_and(|it| it.body().trim_ascii().ends_with(self.thumbprint.as_bytes()))
         })
@@ -342,44 +298,26 @@ impl<'a> Job<'a> {
         let key = KeyPair::from_pem(str::from_utf8(key).map_err(Error::invalid)?)?;
         let mut request = CertificateParams::new([self.certificate.host.clone()])?;
         request.distinguished_name = DistinguishedName::new();
-        Ok(order
-            .finalize_csr(request.serialize_request(&key)?.der())
-            .await?)
+        Ok(order.finalize_csr(request.serialize_request(&key)?.der()).await?)
     }
 
     fn seal(&self, plain: Plain) -> Result<SecretBytes, Error> {
-        Ok(SecretBytes::new(
-            self.store_key
-                .seal(&key_context(&self.certificate.host), plain)?,
-        ))
+        Ok(SecretBytes::new(self.store_key.seal(&key_context(&self.certificate.host), plain)?))
     }
 
     fn open(&self, sealed: &SecretBytes) -> Result<Plain, Error> {
-        Ok(self
-            .store_key
-            .open(&key_context(&self.certificate.host), sealed.bytes())?)
+        Ok(self.store_key.open(&key_context(&self.certificate.host), sealed.bytes())?)
     }
 
     /// Stores the certificate if this job has changed it. That overwrites the only change of others, a retry.
     async fn save(&mut self) -> Result<(), Error> {
-        let stored = self
-            .issuer
-            .store
-            .state()
-            .certificate(&self.certificate.host)
-            .cloned();
+        let stored = self.issuer.store.state().certificate(&self.certificate.host).cloned();
         if self.saved.as_ref() == Some(&self.certificate) {
             return Ok(());
         }
         let new = self.certificate.clone();
         let action = match stored {
-            Some(stored) => Action::Update(
-                Certificate {
-                    meta: stored.meta,
-                    ..new
-                }
-                .into(),
-            ),
+            Some(stored) => Action::Update(Certificate { meta: stored.meta, ..new }.into()),
             None => Action::Create(new.into()),
         };
         self.issuer.proposer.propose(vec![action]).await?;
@@ -391,13 +329,10 @@ impl<'a> Job<'a> {
 /// Why an order is invalid.
 async fn reason(order: &mut Order) -> String {
     let own = order.state().error.as_ref().map(detail);
-    let authorization = order.authorizations().next().await.and_then(|it| {
-        it.ok()?
-            .challenges
-            .iter()
-            .find_map(|it| it.error.as_ref().map(detail))
-    });
-    authorization
-        .or(own)
-        .unwrap_or_else(|| "the order has expired or was refused".to_owned())
+    let authorization = order
+        .authorizations()
+        .next()
+        .await
+        .and_then(|it| it.ok()?.challenges.iter().find_map(|it| it.error.as_ref().map(detail)));
+    authorization.or(own).unwrap_or_else(|| "the order has expired or was refused".to_owned())
 }

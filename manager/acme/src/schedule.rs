@@ -16,15 +16,9 @@ const ADVANCED_FAILURES_MAX: u32 = 50;
 /// The time of the next order at this authority.
 #[must_use]
 pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
-    let issued = certificate
-        .issued
-        .as_ref()
-        .filter(|it| it.directory == directory);
+    let issued = certificate.issued.as_ref().filter(|it| it.directory == directory);
     let failures = Some(&certificate.failures).filter(|_| certificate.directory == directory);
-    issued
-        .map(|it| it.renew_at)
-        .max(failures.map(|it| it.next_at))
-        .unwrap_or_default()
+    issued.map(|it| it.renew_at).max(failures.map(|it| it.next_at)).unwrap_or_default()
 }
 
 /// The time from which there is something to do. Between failures, that is to watch the addresses.
@@ -33,9 +27,7 @@ pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
         .issued
         .as_ref()
         .filter(|it| it.directory == directory && certificate.directory == directory);
-    issued
-        .map(|it| it.renew_at.min(it.ask_at))
-        .unwrap_or_default()
+    issued.map(|it| it.renew_at.min(it.ask_at)).unwrap_or_default()
 }
 
 pub(crate) fn record_failure(
@@ -45,10 +37,8 @@ pub(crate) fn record_failure(
     now: Timestamp,
 ) {
     // A private authority can issue certificates for a day, which would expire between two attempts.
-    let lifetime = certificate
-        .issued
-        .as_ref()
-        .map(|issued| issued.not_after.since(issued.not_before));
+    let lifetime =
+        certificate.issued.as_ref().map(|issued| issued.not_after.since(issued.not_before));
     let later = lifetime.map_or(6 * HOUR, |time| (time / 48).clamp(HOUR / 4, 6 * HOUR));
     let failures = &mut certificate.failures;
     if failures.count == 0 {
@@ -56,9 +46,7 @@ pub(crate) fn record_failure(
     }
     failures.count += 1;
     failures.recent.push(now);
-    failures
-        .recent
-        .drain(..failures.recent.len().saturating_sub(FAILURES_PER_HOUR));
+    failures.recent.drain(..failures.recent.len().saturating_sub(FAILURES_PER_HOUR));
     let delay = match failures.count {
         1 => Duration::from_mins(1),
         2 => Duration::from_mins(5),
@@ -75,10 +63,7 @@ pub(crate) fn record_failure(
 #[must_use]
 pub fn earliest(failures: &Failures) -> Timestamp {
     let oldest = failures.recent.iter().rev().nth(FAILURES_PER_HOUR - 1);
-    oldest
-        .map(|at| at.plus(HOUR))
-        .unwrap_or_default()
-        .max(failures.retry_after)
+    oldest.map(|at| at.plus(HOUR)).unwrap_or_default().max(failures.retry_after)
 }
 
 pub(crate) fn record_new_addresses(failures: &mut Failures) {
@@ -90,10 +75,7 @@ pub(crate) fn record_new_addresses(failures: &mut Failures) {
 /// After two thirds of the lifetime. A wrong clock must not cause one order after the other.
 pub(crate) fn default_renewal(validity: Range<Timestamp>, now: Timestamp) -> Timestamp {
     let third = validity.end.since(validity.start) / 3;
-    validity
-        .start
-        .plus(2 * third)
-        .max(now.plus(third.min(2 * DAY)))
+    validity.start.plus(2 * third).max(now.plus(third.min(2 * DAY)))
 }
 
 /// Follows the window that the authority suggests (RFC 9773), if it has given one.
@@ -105,9 +87,8 @@ pub(crate) fn record_window(
     now: Timestamp,
 ) {
     if let Some(window) = window.filter(|it| !it.is_empty() && it.end <= issued.not_after) {
-        issued.renew_at = window
-            .start
-            .plus(window.end.since(window.start) / 1000 * (random % 1000));
+        issued.renew_at =
+            window.start.plus(window.end.since(window.start) / 1000 * (random % 1000));
     }
     issued.ask_at = if ask_at.is_set() {
         ask_at.clamp(now.plus(HOUR), now.plus(DAY))

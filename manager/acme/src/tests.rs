@@ -36,19 +36,16 @@ impl World {
     async fn new() -> Self {
         let (start, instant) = (Timestamp::now(), Instant::now());
         let system = System::new(move || start.plus(instant.elapsed()), OsRandom);
-        let authority = Arc::new(TestAuthority {
-            system: system.clone(),
-            records: Default::default(),
-        });
+        let authority =
+            Arc::new(TestAuthority { system: system.clone(), records: Default::default() });
         authority.records().addresses.insert([192, 0, 2, 1].into());
         let settings = RouteSettings {
             acme_directory: format!("{URL}/directory"),
             ..RouteSettings::default()
         };
         let key = StoreKey::try_from(&[7; 32][..]).unwrap();
-        let (account, terms) = register(authority.clone(), system.clone(), &settings, None, &key)
-            .await
-            .unwrap();
+        let (account, terms) =
+            register(authority.clone(), system.clone(), &settings, None, &key).await.unwrap();
         assert_eq!(terms, "terms");
         authority.records().requests.clear();
         let mut cluster = Cluster {
@@ -58,25 +55,13 @@ impl World {
             ..testing::cluster()
         };
         cluster.spec.routes = Some(settings);
-        let spec = NetworkSpec {
-            ingress: true,
-            ..NetworkSpec::default()
-        };
-        let ingress = Network {
-            id: NetworkId::from_number(1),
-            meta: Meta::default(),
-            spec,
-            subnets: vec![],
-        };
+        let spec = NetworkSpec { ingress: true, ..NetworkSpec::default() };
+        let ingress =
+            Network { id: NetworkId::from_number(1), meta: Meta::default(), spec, subnets: vec![] };
         let store = Store::new();
         let proposer = Arc::new(LocalProposer::new(store.clone()));
         let world = Self {
-            issuer: Issuer {
-                store,
-                proposer,
-                internet: authority.clone(),
-                system,
-            },
+            issuer: Issuer { store, proposer, internet: authority.clone(), system },
             authority,
             start,
         };
@@ -92,10 +77,7 @@ impl World {
 
     async fn deploy(&self, routes: &str) {
         let mut service = testing::service(1);
-        service
-            .spec
-            .labels
-            .insert(ROUTE.to_owned(), routes.to_owned());
+        service.spec.labels.insert(ROUTE.to_owned(), routes.to_owned());
         self.apply(Action::Create(service.into())).await;
     }
 
@@ -109,9 +91,7 @@ impl World {
 
     /// Runs a new leader for this time.
     async fn lead(&self, time: Duration) {
-        timeout(time, self.issuer.run(LoopMonitor::default()))
-            .await
-            .unwrap_err();
+        timeout(time, self.issuer.run(LoopMonitor::default())).await.unwrap_err();
     }
 
     fn certificate(&self) -> Arc<Certificate> {
@@ -139,24 +119,11 @@ async fn leader_lost_at_any_request_leaves_one_certificate() {
         let world = World::new().await;
         let until = world.start.plus(at.since(complete.start) + LATENCY / 2);
         world.lead(until.since(world.issuer.system.now())).await;
-        assert!(
-            world
-                .issuer
-                .store
-                .state()
-                .certificates()
-                .all(|it| it.issued.is_none())
-        );
+        assert!(world.issuer.store.state().certificates().all(|it| it.issued.is_none()));
         world.lead(MINUTE / 2).await;
         assert!(world.certificate().issued.is_some());
         assert_eq!(
-            world
-                .authority
-                .records()
-                .orders
-                .iter()
-                .filter(|it| it.status != "pending")
-                .count(),
+            world.authority.records().orders.iter().filter(|it| it.status != "pending").count(),
             1
         );
     }
@@ -171,17 +138,9 @@ async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
     }
     let times = world.orders(MINUTE);
     let pauses: Vec<u64> = times.windows(2).map(|two| two[1] - two[0]).collect();
-    let expected = [1, 5, 15, 60]
-        .into_iter()
-        .chain([360; 28])
-        .chain([1440; 22]);
+    let expected = [1, 5, 15, 60].into_iter().chain([360; 28]).chain([1440; 22]);
     assert_eq!(pauses.len(), 54, "{pauses:?}");
-    assert!(
-        expected
-            .zip(&pauses)
-            .all(|(least, it)| (least..least + 3).contains(it)),
-        "{pauses:?}"
-    );
+    assert!(expected.zip(&pauses).all(|(least, it)| (least..least + 3).contains(it)), "{pauses:?}");
     assert_eq!(world.certificate().failures.error, "port 80 timed out");
     world.authority.records().fails_validation = false;
     world.lead(DAY).await;
@@ -228,13 +187,8 @@ async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
         Some(world.start.plus(63 * DAY)..world.start.plus(63 * DAY + HOUR / 2));
     world.lead(2 * DAY + 50 * MINUTE).await;
     assert_eq!(world.orders(DAY), [0, 60, 63]);
-    let replaces: Vec<_> = world
-        .authority
-        .records()
-        .orders
-        .iter()
-        .map(|it| it.replaces.is_string())
-        .collect();
+    let replaces: Vec<_> =
+        world.authority.records().orders.iter().map(|it| it.replaces.is_string()).collect();
     assert_eq!(replaces, [false, false, true]);
 }
 
@@ -256,9 +210,7 @@ async fn certificate_outlives_its_route_until_it_expires() {
 async fn four_orders_are_open_and_another_authority_replaces_all() {
     let world = World::new().await;
     world.remove().await;
-    world
-        .deploy("a.test a.test/path b.test c.test d.test e.test f.test,tls=off")
-        .await;
+    world.deploy("a.test a.test/path b.test c.test d.test e.test f.test,tls=off").await;
     world.lead(Duration::from_secs(5)).await;
     assert_eq!(world.orders(DAY).len(), 4);
     world.lead(MINUTE).await;
@@ -279,32 +231,16 @@ fn own_certificate_needs_its_key_and_the_host() {
         (saved_on_windows, HOST, None),
         ((chain.clone() + &key).replace('\n', "\n  \t"), HOST, None),
         (new().cert.pem() + &chain + &key, HOST, None),
-        (
-            chain.clone() + &key[..100],
-            HOST,
-            Some("-----END is missing"),
-        ),
+        (chain.clone() + &key[..100], HOST, Some("-----END is missing")),
         (
             chain.clone() + &key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1),
             HOST,
             Some("remove the passphrase"),
         ),
         (chain.clone() + &key, "*.example.com", None),
-        (
-            chain.clone() + &key,
-            "example.com",
-            Some("not for example.com"),
-        ),
-        (
-            chain.clone() + &key,
-            "a.b.example.com",
-            Some("not for a.b.example.com"),
-        ),
-        (
-            chain.clone() + &other_key,
-            HOST,
-            Some("does not belong to the key"),
-        ),
+        (chain.clone() + &key, "example.com", Some("not for example.com")),
+        (chain.clone() + &key, "a.b.example.com", Some("not for a.b.example.com")),
+        (chain.clone() + &other_key, HOST, Some("does not belong to the key")),
         (chain, HOST, Some("no unencrypted key")),
         (key, HOST, Some("no certificate")),
     ] {

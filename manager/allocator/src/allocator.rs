@@ -123,11 +123,7 @@ impl<'a> AllocationPass<'a> {
     /// may conflict with a network that was created in the meantime.
     fn networks(&mut self, dirty: &mut BTreeSet<NetworkId>, plan: &mut Plan) {
         let state = self.state;
-        dirty.retain(|id| {
-            state
-                .network(*id)
-                .is_some_and(|network| lacks_subnets(network))
-        });
+        dirty.retain(|id| state.network(*id).is_some_and(|network| lacks_subnets(network)));
         if dirty.is_empty() {
             return;
         }
@@ -135,13 +131,9 @@ impl<'a> AllocationPass<'a> {
         for network in dirty.iter().filter_map(|id| state.network(*id)) {
             match chooser.choose(network) {
                 Ok(subnets) => {
-                    let network = Network {
-                        subnets,
-                        ..Network::clone(network)
-                    };
+                    let network = Network { subnets, ..Network::clone(network) };
                     self.new_networks.insert(network.id);
-                    plan.transactions
-                        .push(vec![Action::Update(Object::from(network))]);
+                    plan.transactions.push(vec![Action::Update(Object::from(network))]);
                 }
                 Err(error) => {
                     let name = &network.spec.name;
@@ -165,10 +157,7 @@ impl<'a> AllocationPass<'a> {
             match service::endpoint(self, service) {
                 // Node-local networks have no virtual IPs.
                 Ok(endpoint) if endpoint == service.endpoint => return false,
-                Ok(endpoint) => actions.push(Action::ServiceEndpoint {
-                    service: *id,
-                    endpoint,
-                }),
+                Ok(endpoint) => actions.push(Action::ServiceEndpoint { service: *id, endpoint }),
                 Err(error) => {
                     self.failed_services.insert(*id, error);
                 }
@@ -217,9 +206,7 @@ impl<'a> AllocationPass<'a> {
         match self.ingress {
             _ if !service.spec.needs_ingress() => Ok(None),
             Some(network) => Ok(Some(network)),
-            None => Err(AllocationError::Nothing(
-                "no ingress network exists".to_owned(),
-            )),
+            None => Err(AllocationError::Nothing("no ingress network exists".to_owned())),
         }
     }
 
@@ -285,9 +272,7 @@ impl<'a> AllocationPass<'a> {
         };
         match network {
             Some(network) => Ok(Some(network)),
-            None => Err(AllocationError::Nothing(format!(
-                "network {target} does not exist"
-            ))),
+            None => Err(AllocationError::Nothing(format!("network {target} does not exist"))),
         }
     }
 }
@@ -298,10 +283,7 @@ fn lacks_subnets(network: &Network) -> bool {
 
 fn host_ports(service: &Service) -> Vec<types::network::PublishedPort> {
     let ports = service.spec.endpoint.ports.iter();
-    ports
-        .filter(|port| port.mode == PublishMode::Host)
-        .cloned()
-        .collect()
+    ports.filter(|port| port.mode == PublishMode::Host).cloned().collect()
 }
 
 #[cfg(test)]

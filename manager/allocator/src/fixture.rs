@@ -56,10 +56,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> Self {
-        let mut world = Self {
-            state: State::default(),
-            allocator: Allocator::default(),
-        };
+        let mut world = Self { state: State::default(), allocator: Allocator::default() };
         world.create(cluster());
         world
     }
@@ -68,19 +65,16 @@ impl World {
     pub(crate) fn with_pools(pools: &[(&str, u8)]) -> Self {
         let mut world = Self::new();
         let mut cluster = Cluster::clone(world.state.cluster().unwrap());
-        let pools = pools.iter().map(|(base, size)| SubnetPool {
-            base: base.parse().unwrap(),
-            size: *size,
-        });
+        let pools = pools
+            .iter()
+            .map(|(base, size)| SubnetPool { base: base.parse().unwrap(), size: *size });
         cluster.spec.network.pools = pools.collect();
         world.apply(vec![Action::Update(cluster.into())]);
         world
     }
 
     pub(crate) fn apply(&mut self, actions: Vec<Action>) {
-        let version = Version {
-            index: self.state.version().index + 1,
-        };
+        let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
         let changes = self.state.apply(version, &Transaction { now, actions });
         for change in changes.unwrap() {
@@ -103,10 +97,7 @@ impl World {
     pub(crate) fn end(&mut self, id: u128) {
         self.apply(vec![Action::TaskStatus {
             task: TaskId::from_number(id),
-            status: TaskStatus {
-                state: TaskState::Failed,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state: TaskState::Failed, ..TaskStatus::default() },
         }]);
     }
 
@@ -165,8 +156,6 @@ impl World {
     pub(crate) fn subnets(&self, id: u128) -> Vec<String> {
         let network = self.state.network(NetworkId::from_number(id)).unwrap();
         let subnets = network.subnets.iter();
-        subnets
-            .map(|s| format!("{} {} {}", s.subnet, s.gateway, s.vni))
-            .collect()
+        subnets.map(|s| format!("{} {} {}", s.subnet, s.gateway, s.vni)).collect()
     }
 }

@@ -34,8 +34,7 @@ impl Planner for GossipKeys {
         let mut renewed = Cluster::clone(cluster);
         renewed.gossip_keys = rotated(&cluster.gossip_keys, context.ids);
         renewed.gossip_keys_at = context.now;
-        plan.transactions
-            .push(vec![Action::Update(Object::from(renewed))]);
+        plan.transactions.push(vec![Action::Update(Object::from(renewed))]);
         plan.wake_at_latest(context.now.plus(PERIOD));
         plan
     }
@@ -64,34 +63,20 @@ mod tests {
     use crate::fixture;
 
     fn plan(state: &State, now: Timestamp) -> Plan {
-        GossipKeys.plan(&mut PlanContext {
-            state,
-            now,
-            ids: &mut OsRandom,
-        })
+        GossipKeys.plan(&mut PlanContext { state, now, ids: &mut OsRandom })
     }
 
     #[test]
     fn keys_are_distributed_before_they_are_used() {
         let mut state = State::default();
         let mut now = Timestamp::from_secs(1000);
-        assert_eq!(
-            plan(&state, now),
-            Plan::default(),
-            "there are no keys without a cluster"
-        );
+        assert_eq!(plan(&state, now), Plan::default(), "there are no keys without a cluster");
         let apply = |state: &mut State, now, actions| {
-            let version = Version {
-                index: state.version().index + 1,
-            };
+            let version = Version { index: state.version().index + 1 };
             let transaction = store::Transaction { now, actions };
             state.apply(version, &transaction).unwrap();
         };
-        apply(
-            &mut state,
-            now,
-            vec![Action::Create(fixture::cluster().into())],
-        );
+        apply(&mut state, now, vec![Action::Create(fixture::cluster().into())]);
         let mut before: Vec<SecretBytes> = vec![];
         for round in 0..4 {
             let due = plan(&state, now);

@@ -92,16 +92,10 @@ impl AllocationPass<'_> {
         let addresses = self.take_current(ingress, AddressOwner::Service(id))?;
         let mut endpoint = service.endpoint.clone();
         endpoint.virtual_ips.retain(|vip| vip.network != ingress.id);
-        endpoint
-            .virtual_ips
-            .extend(addresses.into_iter().map(|address| VirtualIp {
-                network: ingress.id,
-                address,
-            }));
-        Some(Action::ServiceEndpoint {
-            service: id,
-            endpoint,
-        })
+        endpoint.virtual_ips.extend(
+            addresses.into_iter().map(|address| VirtualIp { network: ingress.id, address }),
+        );
+        Some(Action::ServiceEndpoint { service: id, endpoint })
     }
 
     fn move_task(&mut self, ingress: &Network, id: TaskId) -> Option<Action> {
@@ -123,10 +117,7 @@ impl AllocationPass<'_> {
 }
 
 fn with_subnets(network: &Network, subnets: Vec<Subnet>) -> Action {
-    Action::Update(Object::from(Network {
-        subnets,
-        ..network.clone()
-    }))
+    Action::Update(Object::from(Network { subnets, ..network.clone() }))
 }
 
 #[cfg(test)]
@@ -150,10 +141,7 @@ mod tests {
         world.apply(vec![Action::TaskAssign {
             task: TaskId::from_number(task),
             node: NodeId::from_number(node),
-            status: TaskStatus {
-                state: TaskState::Assigned,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         }]);
     }
 

@@ -54,10 +54,9 @@ pub(crate) fn endpoint(
         let held: Vec<_> = held.filter(|vip| vip.network == network.id).collect();
         if held.is_empty() {
             let addresses = round.take(network, AddressOwner::Service(service.id))?;
-            virtual_ips.extend(addresses.into_iter().map(|address| VirtualIp {
-                network: network.id,
-                address,
-            }));
+            virtual_ips.extend(
+                addresses.into_iter().map(|address| VirtualIp { network: network.id, address }),
+            );
         } else {
             virtual_ips.extend(held.into_iter().copied());
         }
@@ -67,11 +66,7 @@ pub(crate) fn endpoint(
             round.allocations.release(vip.network, vip.address.addr());
         }
     }
-    Ok(Endpoint {
-        spec: service.spec.endpoint.clone(),
-        ports: ports(round, service)?,
-        virtual_ips,
-    })
+    Ok(Endpoint { spec: service.spec.endpoint.clone(), ports: ports(round, service)?, virtual_ips })
 }
 
 /// The ports of the spec, with allocated port numbers where the spec has none.
@@ -87,10 +82,7 @@ fn ports(
             Some(given) => given,
             None => free_port(round, service, requested)?,
         };
-        ports.push(PublishedPort {
-            published_port: number,
-            ..requested.clone()
-        });
+        ports.push(PublishedPort { published_port: number, ..requested.clone() });
     }
     Ok(ports)
 }
@@ -101,13 +93,8 @@ fn free_port(
     requested: &PublishedPort,
 ) -> Result<u16, AllocationError> {
     let mut numbers = PORTS_DYNAMIC;
-    let is_free = |number: &u16| {
-        round
-            .allocations
-            .port_holders(requested.protocol, *number)
-            .next()
-            .is_none()
-    };
+    let is_free =
+        |number: &u16| round.allocations.port_holders(requested.protocol, *number).next().is_none();
     let number = numbers.find(is_free).ok_or_else(|| {
         AllocationError::Nothing(format!(
             "all ports from {} to {} are in use for protocol {}",
@@ -116,8 +103,6 @@ fn free_port(
             requested.protocol
         ))
     })?;
-    round
-        .allocations
-        .take_port(requested.protocol, number, service.id);
+    round.allocations.take_port(requested.protocol, number, service.id);
     Ok(number)
 }

@@ -19,9 +19,7 @@ pub(crate) fn attachments(
         // Releases the addresses so that another task can use them.
         for attachment in &attachments {
             for address in &attachment.addresses {
-                round
-                    .allocations
-                    .release(attachment.network, address.addr());
+                round.allocations.release(attachment.network, address.addr());
             }
         }
     }
@@ -40,11 +38,8 @@ fn fill(
             continue;
         };
         // Nodes allocate the addresses of node-local networks.
-        let addresses = if network.spec.driver.is_global() {
-            round.take(network, holder)?
-        } else {
-            vec![]
-        };
+        let addresses =
+            if network.spec.driver.is_global() { round.take(network, holder)? } else { vec![] };
         attachments.push(NetworkAttachment {
             network: network.id,
             addresses,
@@ -75,17 +70,9 @@ pub(crate) fn allocated(
         ..TaskStatus::default()
     };
     if attachments.is_empty() && host_ports.is_empty() {
-        return Action::TaskStatus {
-            task: task.id,
-            status,
-        };
+        return Action::TaskStatus { task: task.id, status };
     }
-    Action::TaskAllocate {
-        task: task.id,
-        attachments,
-        host_ports,
-        status,
-    }
+    Action::TaskAllocate { task: task.id, attachments, host_ports, status }
 }
 
 /// The action that reports why a task waits. `None` if it has already been reported.

@@ -73,10 +73,7 @@ impl ControlApi {
 
     /// The API on behalf of this caller, which must be authorized to send the request.
     pub fn as_caller(&self, caller: Caller) -> Self {
-        Self {
-            caller,
-            ..self.clone()
-        }
+        Self { caller, ..self.clone() }
     }
 
     /// Sets the identity of this manager, which external CAs require, and the minimum validity of
@@ -158,10 +155,7 @@ impl ControlApi {
 
     /// The user of a change, for the audit log.
     pub(crate) fn record(&self) -> EventRecord {
-        EventRecord {
-            author: self.author.as_deref().cloned(),
-            events: vec![],
-        }
+        EventRecord { author: self.author.as_deref().cloned(), events: vec![] }
     }
 
     /// The trace of the current request, unless managers of an earlier version would lose it.
@@ -174,9 +168,7 @@ impl ControlApi {
 
 impl std::fmt::Debug for ControlApi {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ControlApi")
-            .field("version", &self.store.state().version())
-            .finish()
+        f.debug_struct("ControlApi").field("version", &self.store.state().version()).finish()
     }
 }
 
@@ -213,10 +205,8 @@ mod tests {
     async fn no_caller_sees_credentials_and_contents() {
         let fixture = Fixture::new(1, 0).await;
         let id = ServiceId::from_number(9);
-        let stored = Service {
-            registry_auth: SecretBytes::new(vec![7]),
-            ..Service::new(id, spec("web"))
-        };
+        let stored =
+            Service { registry_auth: SecretBytes::new(vec![7]), ..Service::new(id, spec("web")) };
         fixture.put(stored).await;
         let api = &fixture.api;
         let progress = api.watch_service("web").unwrap().next().await.unwrap();
@@ -233,10 +223,7 @@ mod tests {
         assert_eq!(stored.registry_auth.bytes(), [7], "updates keep them");
 
         let sealed = api.seal_key().seal(b"db", seal::Plain::new(vec![7]));
-        let secret = types::SecretSpec {
-            name: "db".to_owned(),
-            ..Default::default()
-        };
+        let secret = types::SecretSpec { name: "db".to_owned(), ..Default::default() };
         let created = api.create_secret(secret, Some(sealed.unwrap())).await;
         let secrets = [created.unwrap(), api.get_secret("db").unwrap()];
         let listed = api.list_secrets(&[]).unwrap();
@@ -244,16 +231,9 @@ mod tests {
         assert_eq!(versions.clone().count(), 3);
         assert!(versions.all(|version| version.data.is_empty()));
 
-        let config = ConfigSpec {
-            name: "app".to_owned(),
-            ..Default::default()
-        };
+        let config = ConfigSpec { name: "app".to_owned(), ..Default::default() };
         api.create_config(config, vec![7]).await.unwrap();
-        assert!(
-            api.list_configs(&[]).unwrap()[0].versions[0]
-                .data
-                .is_empty()
-        );
+        assert!(api.list_configs(&[]).unwrap()[0].versions[0].data.is_empty());
         let config = api.get_config("app").unwrap();
         assert_eq!(config.versions[0].data.bytes(), [7]);
     }

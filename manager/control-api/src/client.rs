@@ -78,11 +78,8 @@ impl ControlApi {
         let (certificate_pem, cluster) = self
             .change_cluster(|cluster| {
                 add(cluster, id, &client, now)?;
-                let subject = ClientSubject {
-                    cluster_id: cluster.id,
-                    role: new.role,
-                    client_id: id,
-                };
+                let subject =
+                    ClientSubject { cluster_id: cluster.id, role: new.role, client_id: id };
                 let signed = signer(cluster)?
                     .issue_client(&new.csr_pem, &subject, validity, now)
                     .map_err(|error| Invalid::new("CSR", error))?;
@@ -112,12 +109,8 @@ impl ControlApi {
     pub fn list_clients(&self) -> Result<Vec<ClientView>, Error> {
         let cluster = self.stored_cluster()?;
         let clients = cluster.access.clients.iter();
-        let mut views: Vec<_> = clients
-            .map(|(id, client)| ClientView {
-                id: *id,
-                client: client.clone(),
-            })
-            .collect();
+        let mut views: Vec<_> =
+            clients.map(|(id, client)| ClientView { id: *id, client: client.clone() }).collect();
         views.sort_by(|a, b| a.client.name.cmp(&b.client.name));
         Ok(views)
     }
@@ -137,10 +130,7 @@ impl ControlApi {
 fn add(cluster: &mut Cluster, id: ClientId, client: &Client, now: Timestamp) -> Result<(), Error> {
     let clients = &mut cluster.access.clients;
     clients.retain(|_, client| client.expires_at > now);
-    if clients
-        .values()
-        .any(|existing| existing.name == client.name)
-    {
+    if clients.values().any(|existing| existing.name == client.name) {
         let name = client.name.clone();
         return Err(Error::Exists { what: WHAT, name });
     }
@@ -172,9 +162,7 @@ fn find(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
     if let Some((id, _)) = by_id.or_else(by_name) {
         return Ok(*id);
     }
-    let mut matching = clients
-        .keys()
-        .filter(|id| !key.is_empty() && id.as_str().starts_with(key));
+    let mut matching = clients.keys().filter(|id| !key.is_empty() && id.as_str().starts_with(key));
     match (matching.next(), matching.next()) {
         (Some(id), None) => Ok(*id),
         (Some(_), Some(_)) => Err(Invalid::new(
@@ -227,10 +215,7 @@ mod tests {
         let again = fixture.api.create_client(new("ci")).await.unwrap_err();
         assert_eq!(again.to_string(), "client ci already exists");
         let begin = &created.view.id.as_str()[..12];
-        assert_eq!(
-            fixture.api.remove_client(begin).await.unwrap(),
-            created.view.id
-        );
+        assert_eq!(fixture.api.remove_client(begin).await.unwrap(), created.view.id);
         let missing = fixture.api.remove_client("ci").await.unwrap_err();
         assert_eq!(missing.to_string(), "client ci not found");
         // An empty key matches nothing.
@@ -242,19 +227,10 @@ mod tests {
     async fn invalid_requests_get_no_certificate() {
         let fixture = Fixture::new(1, 0).await;
         for (client, words) in [
-            (
-                NewClient {
-                    csr_pem: "no".to_owned(),
-                    ..new("a")
-                },
-                "CSR: ",
-            ),
+            (NewClient { csr_pem: "no".to_owned(), ..new("a") }, "CSR: "),
             (new("a b"), "Name: "),
             (
-                NewClient {
-                    expires_in: Duration::from_secs(1),
-                    ..new("a")
-                },
+                NewClient { expires_in: Duration::from_secs(1), ..new("a") },
                 "Expires: 1s is too short",
             ),
         ] {

@@ -120,10 +120,7 @@ impl ControlApi {
         loop {
             let mut cluster = Cluster::clone(&*self.stored_cluster()?);
             let result = change(&mut cluster)?;
-            match self
-                .propose(vec![Action::Update(Object::from(cluster))])
-                .await
-            {
+            match self.propose(vec![Action::Update(Object::from(cluster))]).await {
                 Ok(_) => return Ok(result),
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
                 Err(error) => return Err(error),
@@ -138,7 +135,5 @@ impl ControlApi {
 
 pub(crate) fn new_token(root_pem: &str) -> Result<String, Error> {
     let token = RootBundle::from_pem(root_pem).and_then(|bundle| JoinToken::generate(&bundle));
-    token
-        .map(|token| token.reveal().to_string())
-        .map_err(|error| Error::Token(error.to_string()))
+    token.map(|token| token.reveal().to_string()).map_err(|error| Error::Token(error.to_string()))
 }

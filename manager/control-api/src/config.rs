@@ -20,8 +20,7 @@ impl ControlApi {
         spec: ConfigSpec,
         data: Vec<u8>,
     ) -> Result<Arc<Config>, Error> {
-        self.create_content::<ConfigId>(spec, Some(Plain::new(data)))
-            .await
+        self.create_content::<ConfigId>(spec, Some(Plain::new(data))).await
     }
 
     /// Lists the configs by ID, without their content.
@@ -53,8 +52,7 @@ impl ControlApi {
                 new_version = Some(data.clone());
             }
         }
-        self.write_update(update, &read, services, new_version)
-            .await
+        self.write_update(update, &read, services, new_version).await
     }
 
     /// Removes a config by name, ID or unique ID prefix.

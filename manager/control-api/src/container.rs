@@ -35,10 +35,7 @@ impl ControlApi {
             let (name, state) = (task.name(), task.status.state);
             Error::Precondition(format!("task {name} has no node yet: its state is {state}"))
         };
-        Ok(ContainerTarget {
-            node: task.node_id.ok_or_else(pending)?,
-            task: Some(task.id),
-        })
+        Ok(ContainerTarget { node: task.node_id.ok_or_else(pending)?, task: Some(task.id) })
     }
 
     /// Finds the task of a service by something that only the caller can derive from its ID.
@@ -82,10 +79,7 @@ impl ControlApi {
         };
         let leader = state.nodes().find(|node| is_leader(node));
         let is_earlier = |node: &&Node| !supports(node, CONTAINER_REQUESTS_LEVEL);
-        let mut needed = leader
-            .into_iter()
-            .chain([node])
-            .map(|node| -> &Node { node });
+        let mut needed = leader.into_iter().chain([node]).map(|node| -> &Node { node });
         if let Some(earlier) = needed.find(is_earlier) {
             let earlier = earlier.hostname();
             return Err(Error::Precondition(format!(
@@ -145,9 +139,7 @@ fn find<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
         Some(service) => state.tasks_of_service(service.id).map(|it| &**it).collect(),
         None => {
             let tasks = state.tasks().map(|it| -> &Task { it });
-            tasks
-                .filter(|task| !task.is_local() && task.id.as_str().starts_with(key))
-                .collect()
+            tasks.filter(|task| !task.is_local() && task.id.as_str().starts_with(key)).collect()
         }
     };
     let selected = task_key::select(&tasks, key);
@@ -155,12 +147,10 @@ fn find<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
     if let Some(selected) = selected {
         return Ok(selected.task);
     }
-    Err(
-        match service.filter(|service| service.spec.name.eq_ignore_ascii_case(key)) {
-            Some(_) => Error::Precondition(format!("service {key} has no running task")),
-            None => key::not_found(Kind::Task, key),
-        },
-    )
+    Err(match service.filter(|service| service.spec.name.eq_ignore_ascii_case(key)) {
+        Some(_) => Error::Precondition(format!("service {key} has no running task")),
+        None => key::not_found(Kind::Task, key),
+    })
 }
 
 #[cfg(test)]
@@ -218,24 +208,9 @@ mod tests {
             (3, NodeState::Ready, [level, level], Ok(true)),
             (3, NodeState::Unknown, [level, level], Ok(true)),
             (3, NodeState::Down, [level, level], Err("n3 is down")),
-            (
-                3,
-                NodeState::Disconnected,
-                [level, level],
-                Err("no connection"),
-            ),
-            (
-                3,
-                NodeState::Ready,
-                [level, level - 1],
-                Err("node n3 has an earlier"),
-            ),
-            (
-                3,
-                NodeState::Ready,
-                [level - 1, level],
-                Err("node n2 has an earlier"),
-            ),
+            (3, NodeState::Disconnected, [level, level], Err("no connection")),
+            (3, NodeState::Ready, [level, level - 1], Err("node n3 has an earlier")),
+            (3, NodeState::Ready, [level - 1, level], Err("node n2 has an earlier")),
             (4, NodeState::Ready, [level, level], Err("not found")),
         ] {
             let fixture = Fixture::new(2, 1).await;

@@ -113,10 +113,7 @@ impl ControlApi {
     ) -> Result<Content<Id>, Error> {
         Id::check(&spec, plain.map(|plain| plain.len()))?;
         if Id::named(state, &spec.name).is_some() {
-            return Err(Error::NameTaken {
-                kind: Id::KIND,
-                name: spec.name,
-            });
+            return Err(Error::NameTaken { kind: Id::KIND, name: spec.name });
         }
         let mut content = Content {
             id: Id::new_id(&mut self.system.random()),
@@ -133,10 +130,7 @@ impl ControlApi {
 
     pub(crate) async fn remove_content<Id: ContentKind>(&self, key: &str) -> Result<String, Error> {
         let content = Id::find(&self.state(), key)?;
-        let action = Action::Remove {
-            id: Id::object(content.clone()).id(),
-            version: None,
-        };
+        let action = Action::Remove { id: Id::object(content.clone()).id(), version: None };
         match self.propose(vec![action]).await {
             Ok(_) => Ok(content.id.to_string()),
             Err(error) => Err(self.in_use(&content).unwrap_or(error)),
@@ -160,11 +154,7 @@ impl ControlApi {
         names.sort_unstable();
         names.dedup();
         let (kind, name) = (id.kind(), &content.spec.name);
-        let plural = if names.len() == 1 {
-            "service"
-        } else {
-            "services"
-        };
+        let plural = if names.len() == 1 { "service" } else { "services" };
         (!names.is_empty()).then(|| {
             Error::Precondition(format!(
                 "{kind} {name:?} is in use by the following {plural}: {}",
@@ -180,10 +170,7 @@ impl ControlApi {
     ) -> Result<Checked<Id>, Error> {
         let state = self.state();
         let read = at_version(&state, update.id, update.version)?;
-        let only_labels = ContentSpec {
-            labels: update.spec.labels.clone(),
-            ..read.spec.clone()
-        };
+        let only_labels = ContentSpec { labels: update.spec.labels.clone(), ..read.spec.clone() };
         if update.spec != only_labels {
             return Err(Error::Invalid(Invalid::new(
                 "Spec",
@@ -267,9 +254,7 @@ impl ControlApi {
             }
         }
         let state = self.state();
-        let services = updated
-            .into_iter()
-            .filter_map(|id| state.service(id).map(redacted));
+        let services = updated.into_iter().filter_map(|id| state.service(id).map(redacted));
         Ok(ContentChanged {
             services: services.collect(),
             content: view(&state, &read.id.to_string())?,
@@ -331,9 +316,7 @@ fn at_version<Id: ContentKind>(
     if stored.meta.version == version {
         return Ok(stored);
     }
-    Err(Error::Stale {
-        object: format!("{} {}", id.into().kind(), stored.spec.name),
-    })
+    Err(Error::Stale { object: format!("{} {}", id.into().kind(), stored.spec.name) })
 }
 
 /// The actions of one transaction.
@@ -360,9 +343,8 @@ impl Batch {
             actions.push(Action::Update(Id::object(changed.clone())));
         }
         let mut services = vec![];
-        let candidates = state
-            .services()
-            .filter(|it| selected.is_none_or(|selected| selected.contains(&it.id)));
+        let candidates =
+            state.services().filter(|it| selected.is_none_or(|selected| selected.contains(&it.id)));
         for service in candidates {
             let Some(changed) = with_version(service, id, newest) else {
                 continue;
@@ -384,30 +366,24 @@ impl Batch {
 fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Service> {
     let updated = |spec: &ServiceSpec| {
         let mut uses = spec.task.container.contents();
-        uses.any(|it| it.id == id && it.version != version)
-            .then(|| {
-                let mut spec = spec.clone();
-                set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
-                spec
-            })
+        uses.any(|it| it.id == id && it.version != version).then(|| {
+            let mut spec = spec.clone();
+            set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
+            spec
+        })
     };
     if uses(&service.spec.task.container, id) {
         return Some(service.with_spec(updated(&service.spec)?));
     }
     // Only the version that works still has the secret.
     let previous = updated(rotating_fallback(service, id)?)?;
-    Some(Service {
-        previous_spec: Some(previous),
-        ..service.clone()
-    })
+    Some(Service { previous_spec: Some(previous), ..service.clone() })
 }
 
 /// The spec that works, if it uses this secret. Versions of configs are part of a deployment instead.
 fn rotating_fallback(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
     let is_secret = matches!(id, ContentId::Secret(_));
-    service
-        .fallback()
-        .filter(|spec| is_secret && uses(&spec.task.container, id))
+    service.fallback().filter(|spec| is_secret && uses(&spec.task.container, id))
 }
 
 /// Updates the version in all references to a secret or config.

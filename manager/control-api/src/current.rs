@@ -43,9 +43,7 @@ impl ControlApi {
         }
         match last.1 {
             true => Ok(()),
-            false => Err(Unconfirmed {
-                age: self.status.time_without_leader(),
-            }),
+            false => Err(Unconfirmed { age: self.status.time_without_leader() }),
         }
     }
 }

@@ -125,20 +125,14 @@ pub struct ObjectProblem {
 }
 
 fn listed(problems: &[ObjectProblem]) -> String {
-    let lines = problems
-        .iter()
-        .map(|it| format!("{} {}: {}", it.kind, it.name, it.problem));
+    let lines = problems.iter().map(|it| format!("{} {}: {}", it.kind, it.name, it.problem));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 impl Error {
     /// Converts the result of an early check into the error of a rejected proposal.
     pub(crate) fn from_check((reason, object): (RefusalReason, String)) -> Self {
-        Self::from_propose(ProposeError::Refused(Refusal {
-            action: 0,
-            reason,
-            object,
-        }))
+        Self::from_propose(ProposeError::Refused(Refusal { action: 0, reason, object }))
     }
 
     /// Converts the error of a proposal into the error of the request.
@@ -155,17 +149,9 @@ impl Error {
             return Self::Propose(refusal.into());
         };
         match reason {
-            RefusalReason::NameTaken => Self::NameTaken {
-                kind,
-                name: name.to_owned(),
-            },
-            RefusalReason::NotFound => Self::NotFound {
-                kind,
-                key: name.to_owned(),
-            },
-            RefusalReason::Stale => Self::Stale {
-                object: object.clone(),
-            },
+            RefusalReason::NameTaken => Self::NameTaken { kind, name: name.to_owned() },
+            RefusalReason::NotFound => Self::NotFound { kind, key: name.to_owned() },
+            RefusalReason::Stale => Self::Stale { object: object.clone() },
             RefusalReason::InUse => Self::Precondition(format!("{object} is in use")),
             RefusalReason::Malformed | RefusalReason::Exists | RefusalReason::Conflict => {
                 Self::Propose(refusal.into())

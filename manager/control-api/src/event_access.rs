@@ -58,9 +58,7 @@ fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
         // The other attributes are the labels of the image, which no task may use.
         _ if event.kind == EventKind::Image => {
             let mut event = Event::clone(&event);
-            event
-                .attributes
-                .retain(|key, _| matches!(key.as_str(), "name" | "node.name"));
+            event.attributes.retain(|key, _| matches!(key.as_str(), "name" | "node.name"));
             Some(Arc::new(Recorded::new(event)))
         }
         _ => Some(event),
@@ -104,24 +102,15 @@ mod tests {
         });
         let batches: Vec<Batch> = batches.unwrap().collect().await;
         let events = batches.iter().flat_map(|batch| &batch.events);
-        events
-            .map(|event| format!("{} {}", event.action, event.attribute("name")))
-            .collect()
+        events.map(|event| format!("{} {}", event.action, event.attribute("name"))).collect()
     }
 
     #[tokio::test]
     async fn readers_see_neither_commands_nor_containers_without_a_service() {
-        let expected = [
-            "exec_start db.1.x",
-            "health_status: healthy db.1.x",
-            "create data",
-            "update db.1",
-        ];
+        let expected =
+            ["exec_start db.1.x", "health_status: healthy db.1.x", "create data", "update db.1"];
         assert_eq!(visible(Caller::Reader, &[]).await, expected);
-        assert_eq!(
-            visible(Caller::Reader, &["event=exec_start"]).await,
-            expected[..1]
-        );
+        assert_eq!(visible(Caller::Reader, &["event=exec_start"]).await, expected[..1]);
         assert_eq!(visible(Caller::Operator, &[]).await.len(), 9);
         for filter in [
             "event=exec_start: true hunter2",
@@ -130,10 +119,7 @@ mod tests {
             "type=audit",
         ] {
             assert_eq!(visible(Caller::Local, &[filter]).await.len(), 1, "{filter}");
-            assert!(
-                visible(Caller::Reader, &[filter]).await.is_empty(),
-                "{filter}"
-            );
+            assert!(visible(Caller::Reader, &[filter]).await.is_empty(), "{filter}");
         }
     }
 
@@ -142,9 +128,6 @@ mod tests {
         let event = Event::local(Timestamp(1), EventKind::Image, "pull", "5a");
         let event = event.with("name", "web").with("owner", "alice");
         let shown = for_readers(Arc::new(Recorded::new(event))).unwrap();
-        assert_eq!(
-            (shown.attribute("name"), shown.attribute("owner")),
-            ("web", "")
-        );
+        assert_eq!((shown.attribute("name"), shown.attribute("owner")), ("web", ""));
     }
 }

@@ -31,39 +31,22 @@ impl ControlApi {
     /// Describes the caller of a request for the audit log.
     pub fn author(&self, origin: &Origin, request: &str) -> Author {
         let state = self.state();
-        let hostname = |id| {
-            state
-                .node(id)
-                .map(|node| node.hostname())
-                .unwrap_or_default()
-        };
-        let addr = origin
-            .remote_addr
-            .map(|addr| addr.to_string())
-            .unwrap_or_default();
+        let hostname = |id| state.node(id).map(|node| node.hostname()).unwrap_or_default();
+        let addr = origin.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
         let (user, origin, certificate) = match &origin.peer {
-            CallerIdentity::Local(user) => (
-                format!("user {}", user.uid),
-                hostname(self.status.self_id()),
-                String::new(),
-            ),
+            CallerIdentity::Local(user) => {
+                (format!("user {}", user.uid), hostname(self.status.self_id()), String::new())
+            }
             CallerIdentity::Client(client) => {
                 let id = client.client_id.to_string();
                 let name = self.client_name(client.client_id);
                 (format!("client {}", name.as_ref().unwrap_or(&id)), addr, id)
             }
-            CallerIdentity::Node(node) => (
-                format!("node {}", hostname(node.node_id)),
-                addr,
-                node.node_id.to_string(),
-            ),
+            CallerIdentity::Node(node) => {
+                (format!("node {}", hostname(node.node_id)), addr, node.node_id.to_string())
+            }
             CallerIdentity::Anonymous => ("unknown".to_owned(), addr, String::new()),
         };
-        Author {
-            user,
-            origin,
-            certificate,
-            request: request.to_owned(),
-        }
+        Author { user, origin, certificate, request: request.to_owned() }
     }
 }

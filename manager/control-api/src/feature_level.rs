@@ -88,10 +88,8 @@ mod tests {
         fixture.act(Action::Update(Object::from(cluster))).await;
         let state = fixture.api.state();
         let mut node = Node::clone(state.node(NodeId::from_number(2)).unwrap());
-        node.description = other.map(|feature_level| NodeDescription {
-            feature_level,
-            ..NodeDescription::default()
-        });
+        node.description = other
+            .map(|feature_level| NodeDescription { feature_level, ..NodeDescription::default() });
         fixture.act(Action::Update(Object::from(node))).await;
         fixture
     }

@@ -12,9 +12,7 @@ pub(crate) fn node(filters: &Filters<'_>, node: &Node) -> bool {
     let engine_labels = description.map_or(&none, |description| &description.engine_labels);
     filters.any("id", |value| node.id.as_str().starts_with(value))
         && filters.any("name", |value| node.hostname().starts_with(value))
-        && filters.any("role", |value| {
-            value.eq_ignore_ascii_case(&node.spec.role.to_string())
-        })
+        && filters.any("role", |value| value.eq_ignore_ascii_case(&node.spec.role.to_string()))
         && filters.labels("node.label", &node.spec.labels)
         && filters.labels("label", engine_labels)
 }

@@ -88,11 +88,7 @@ impl ControlApi {
         DeploymentView {
             number: deployment.number,
             created_at: deployment.created_at,
-            user: if reads_audit_log {
-                deployment.user.clone()
-            } else {
-                String::new()
-            },
+            user: if reads_audit_log { deployment.user.clone() } else { String::new() },
             restores: deployment.restores,
             is_automatic: deployment.is_automatic,
             outcome: entry.outcome,
@@ -160,18 +156,12 @@ pub(crate) fn rolled_back(
             "cannot roll back service {name}, because its earlier tasks could not run: {obstacle}"
         )));
     }
-    let older = stored
-        .spec
-        .task
-        .container
-        .secrets
-        .iter()
-        .filter_map(|present| {
-            let mut secrets = changed.spec.task.container.secrets.iter();
-            secrets.find(|secret| {
-                secret.secret_id == present.secret_id && secret.version < present.version
-            })
-        });
+    let older = stored.spec.task.container.secrets.iter().filter_map(|present| {
+        let mut secrets = changed.spec.task.container.secrets.iter();
+        secrets.find(|secret| {
+            secret.secret_id == present.secret_id && secret.version < present.version
+        })
+    });
     let mut warnings: Vec<String> = older
         .map(|secret| {
             format!(
@@ -194,11 +184,7 @@ pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Ea
     if let Some(earlier) = entries.find(|earlier| earlier.deployment.number == number) {
         return Ok(earlier);
     }
-    let problem = if number == present {
-        "is the present one"
-    } else {
-        "is not in the history"
-    };
+    let problem = if number == present { "is the present one" } else { "is not in the history" };
     let numbers = history.iter().map(|earlier| earlier.deployment.number);
     let numbers: Vec<String> = numbers.map(|number| number.to_string()).collect();
     let valid = if numbers.is_empty() {
@@ -206,9 +192,7 @@ pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Ea
     } else {
         format!("earlier ones are {}", numbers.join(", "))
     };
-    Err(Error::Precondition(format!(
-        "deployment {number} {problem}: {valid}"
-    )))
+    Err(Error::Precondition(format!("deployment {number} {problem}: {valid}")))
 }
 
 /// The error for an entry without settings.

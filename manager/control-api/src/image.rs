@@ -98,16 +98,10 @@ impl ControlApi {
                 error.to_string(),
                 error.is_not_found() || error.is_denied() || error.is_unavailable() && !is_slow,
             ),
-            Err(_) => (
-                format!("the registry {} does not respond", name.domain()),
-                false,
-            ),
+            Err(_) => (format!("the registry {} does not respond", name.domain()), false),
         };
         let Some(resolved) = self.reported(|state| self.on_nodes(state, &name)).await else {
-            return Err(Error::NoImage {
-                image: name.to_string(),
-                reason,
-            });
+            return Err(Error::NoImage { image: name.to_string(), reason });
         };
         let warning = (!is_expected).then(|| {
             format!("using image {name} of the nodes, because the registry provides none: {reason}")
@@ -135,10 +129,7 @@ impl ControlApi {
             copies.min_by_key(|image| image.names.is_empty()).cloned()
         });
         let Some(image) = found.await else {
-            return Err(Error::NoImage {
-                image: id,
-                reason: "it is not in a registry".to_owned(),
-            });
+            return Err(Error::NoImage { image: id, reason: "it is not in a registry".to_owned() });
         };
         let name = image.names.first().map_or(UNNAMED, String::as_str).parse();
         if let (Ok(name), Some(digest)) = (name, image.digests.into_iter().next()) {
@@ -159,16 +150,9 @@ impl ControlApi {
         let this = state.node(self.status.self_id());
         let images_here = this.and_then(|node| node.description.as_ref());
         let mut images_here = images_here.into_iter().flat_map(|it| &it.images);
-        let image = images_here
-            .find(is_named)
-            .or_else(|| node_images(state).find(is_named))?;
-        let digest = name
-            .digest()
-            .or(image.digests.first().map(String::as_str))?;
-        Some(Resolved {
-            digest: digest.to_owned(),
-            platforms: vec![],
-        })
+        let image = images_here.find(is_named).or_else(|| node_images(state).find(is_named))?;
+        let digest = name.digest().or(image.digests.first().map(String::as_str))?;
+        Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
     }
 
     /// Waits while the description of this node has an earlier image for a tag than its store. Otherwise an
@@ -187,9 +171,7 @@ impl ControlApi {
             (!is_outdated).then_some(())
         });
         // A node without a session reports nothing, and the earlier image is all that others can get.
-        tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current)
-            .await
-            .ok();
+        tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current).await.ok();
     }
 
     /// Waits a moment until a node reports an image.
@@ -303,19 +285,13 @@ async fn in_registry(
         // No platform would mean any.
         return Err(invalid(name, "the index contains no image".to_owned()));
     }
-    Ok(Resolved {
-        digest: descriptor.digest.to_string(),
-        platforms: known,
-    })
+    Ok(Resolved { digest: descriptor.digest.to_string(), platforms: known })
 }
 
 /// The platforms of nodes that can run an image with these platforms.
 fn for_placement(platforms: Vec<Platform>) -> Vec<Platform> {
     let mut known: Vec<Platform> = Vec::new();
-    for Platform {
-        os, architecture, ..
-    } in platforms
-    {
+    for Platform { os, architecture, .. } in platforms {
         let architectures = match architecture.as_str() {
             // Docker omits 32-bit ARM here too, because nodes report it in different ways.
             "arm" => vec![String::new()],
@@ -360,10 +336,7 @@ mod tests {
                 images: vec![image],
                 ..NodeDescription::default()
             }),
-            status: NodeStatus {
-                state: NodeState::Ready,
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
             ..Node::new(NodeId::from_number(number))
         }
     }
@@ -414,10 +387,7 @@ mod tests {
     fn images_are_placed_on_nodes_that_run_them() {
         let platform = |architecture: &str| Platform::new("linux", architecture);
         for (image, nodes) in [
-            (
-                &["amd64", "386", "arm64"][..],
-                &["amd64", "386", "arm64"][..],
-            ),
+            (&["amd64", "386", "arm64"][..], &["amd64", "386", "arm64"][..]),
             (&["386"], &["386", "amd64"]),
             (&["arm", "arm"], &[""]),
         ] {

@@ -40,14 +40,8 @@ impl ControlApi {
                      `service update --schedule-overlap`"
                 )));
             };
-            let changed = Service {
-                job_status: Some(status),
-                ..Service::clone(service)
-            };
-            match self
-                .propose(vec![Action::Update(Object::from(changed))])
-                .await
-            {
+            let changed = Service { job_status: Some(status), ..Service::clone(service) };
+            match self.propose(vec![Action::Update(Object::from(changed))]).await {
                 Ok(_) => return self.stored_service(service.id),
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
                 Err(error) => return Err(error),

@@ -57,9 +57,7 @@ impl ControlApi {
         };
         validate::name("Name", &name)?;
         if new.uses_max == Some(0) {
-            return Err(
-                Invalid::new("Uses", "0 is not a valid limit: it must be 1 or more").into(),
-            );
+            return Err(Invalid::new("Uses", "0 is not a valid limit: it must be 1 or more").into());
         }
         if let Some(expiry) = new.expires_in
             && expiry < EXPIRY_MIN
@@ -70,11 +68,7 @@ impl ControlApi {
         let replaced = new.node.as_deref().map(|key| self.get_node(key));
         let replaced = replaced.transpose()?.map(|view| view.node);
         let (role, uses_max, expires_in) = match &replaced {
-            Some(node) => (
-                node.spec.role,
-                Some(1),
-                new.expires_in.or(Some(REPLACEMENT_EXPIRY)),
-            ),
+            Some(node) => (node.spec.role, Some(1), new.expires_in.or(Some(REPLACEMENT_EXPIRY))),
             None => (new.role, new.uses_max, new.expires_in),
         };
         self.change_cluster(|cluster| {
@@ -118,11 +112,7 @@ impl ControlApi {
                 let current = current(&token.token, &cluster.root_ca.cert_pem)?;
                 let mut token = token.clone();
                 token.token = self.redact_token(&current);
-                Ok(JoinTokenView {
-                    name: name.clone(),
-                    ended: token.ended(now),
-                    token,
-                })
+                Ok(JoinTokenView { name: name.clone(), ended: token.ended(now), token })
             })
             .collect()
     }
@@ -131,10 +121,9 @@ impl ControlApi {
     pub async fn remove_join_token(&self, name: &str) -> Result<(), Error> {
         self.change_cluster(|cluster| {
             let removed = cluster.access.join_tokens.remove(name);
-            removed.map(drop).ok_or_else(|| Error::Unknown {
-                what: "join token",
-                key: name.to_owned(),
-            })
+            removed
+                .map(drop)
+                .ok_or_else(|| Error::Unknown { what: "join token", key: name.to_owned() })
         })
         .await
     }
@@ -168,21 +157,15 @@ mod tests {
         let fixture = Fixture::new(1, 1).await;
         let nodes = fixture.api.list_nodes(&[]).unwrap().nodes;
         for view in nodes {
-            let token = NewJoinToken {
-                node: Some(view.node.id.to_string()),
-                expires_in: None,
-                ..new("")
-            };
+            let token =
+                NewJoinToken { node: Some(view.node.id.to_string()), expires_in: None, ..new("") };
             let created = fixture.api.create_join_token(token).await.unwrap().token;
             assert_eq!(created.role, view.node.spec.role);
             assert_eq!(created.node, Some(view.node.id));
             assert_eq!(created.uses_max, Some(1));
             assert!(created.expires_at.is_some());
         }
-        let unknown = NewJoinToken {
-            node: Some("nowhere".to_owned()),
-            ..new("")
-        };
+        let unknown = NewJoinToken { node: Some("nowhere".to_owned()), ..new("") };
         let error = fixture.api.create_join_token(unknown).await.unwrap_err();
         assert!(error.to_string().contains("nowhere"), "{error}");
     }
@@ -196,10 +179,7 @@ mod tests {
         assert_eq!(listed.len(), 1);
         assert_eq!(listed[0].token, created.token);
         let again = fixture.api.create_join_token(new("batch")).await;
-        assert_eq!(
-            again.unwrap_err().to_string(),
-            "join token batch already exists"
-        );
+        assert_eq!(again.unwrap_err().to_string(), "join token batch already exists");
         fixture.api.remove_join_token("batch").await.unwrap();
         let missing = fixture.api.remove_join_token("batch").await.unwrap_err();
         assert_eq!(missing.to_string(), "join token batch not found");
@@ -213,18 +193,9 @@ mod tests {
         let fixture = Fixture::new(1, 0).await;
         for (token, words) in [
             (new("no spaces"), "Name: "),
+            (NewJoinToken { uses_max: Some(0), ..new("a") }, "Uses: 0 is not"),
             (
-                NewJoinToken {
-                    uses_max: Some(0),
-                    ..new("a")
-                },
-                "Uses: 0 is not",
-            ),
-            (
-                NewJoinToken {
-                    expires_in: Some(Duration::ZERO),
-                    ..new("a")
-                },
+                NewJoinToken { expires_in: Some(Duration::ZERO), ..new("a") },
                 "Expires: 0ns is too short",
             ),
         ] {

@@ -17,17 +17,13 @@ pub(crate) fn node<'a>(
     self_id: NodeId,
 ) -> Result<&'a Arc<Node>, Error> {
     if key == "self" {
-        return state
-            .node(self_id)
-            .ok_or_else(|| not_found(Kind::Node, key));
+        return state.node(self_id).ok_or_else(|| not_found(Kind::Node, key));
     }
     if let Some(node) = key.parse::<NodeId>().ok().and_then(|id| state.node(id)) {
         return Ok(node);
     }
     let named = state.nodes().filter(|node| {
-        node.description
-            .as_ref()
-            .is_some_and(|it| it.hostname.eq_ignore_ascii_case(key))
+        node.description.as_ref().is_some_and(|it| it.hostname.eq_ignore_ascii_case(key))
     });
     if let Some(node) = only(named, Kind::Node, key)? {
         return Ok(node);
@@ -36,22 +32,13 @@ pub(crate) fn node<'a>(
 }
 
 pub(crate) fn service<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Service>, Error> {
-    if let Some(service) = key
-        .parse::<ServiceId>()
-        .ok()
-        .and_then(|id| state.service(id))
-    {
+    if let Some(service) = key.parse::<ServiceId>().ok().and_then(|id| state.service(id)) {
         return Ok(service);
     }
     if let Some(service) = state.service_by_name(key) {
         return Ok(service);
     }
-    by_prefix(
-        state.services(),
-        |service| service.id.as_str(),
-        Kind::Service,
-        key,
-    )
+    by_prefix(state.services(), |service| service.id.as_str(), Kind::Service, key)
 }
 
 pub(crate) fn secret<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Secret>, Error> {
@@ -72,22 +59,13 @@ pub(crate) fn config<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Config>,
 
 /// Returns a network. Predefined networks are not stored and therefore not found.
 pub(crate) fn network<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Network>, Error> {
-    if let Some(network) = key
-        .parse::<NetworkId>()
-        .ok()
-        .and_then(|id| state.network(id))
-    {
+    if let Some(network) = key.parse::<NetworkId>().ok().and_then(|id| state.network(id)) {
         return Ok(network);
     }
     if let Some(network) = state.network_by_name(key) {
         return Ok(network);
     }
-    by_prefix(
-        state.networks(),
-        |network| network.id.as_str(),
-        Kind::Network,
-        key,
-    )
+    by_prefix(state.networks(), |network| network.id.as_str(), Kind::Network, key)
 }
 
 /// Returns a task by ID, by `service.slot` or `service.node`, or by ID prefix.
@@ -99,9 +77,7 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
     if let Some(task) = exact.filter(|task| !task.is_local()) {
         return Ok(task);
     }
-    let service = key
-        .rsplit_once('.')
-        .and_then(|(name, _)| state.service_by_name(name));
+    let service = key.rsplit_once('.').and_then(|(name, _)| state.service_by_name(name));
     if let Some(service) = service {
         let named: Vec<_> = state
             .tasks_of_service(service.id)
@@ -153,19 +129,12 @@ pub(crate) fn only<T>(
     let first = matches.next();
     match matches.count() {
         0 => Ok(first),
-        more => Err(Error::Ambiguous {
-            kind,
-            key: key.to_owned(),
-            count: more + 1,
-        }),
+        more => Err(Error::Ambiguous { kind, key: key.to_owned(), count: more + 1 }),
     }
 }
 
 pub(crate) fn not_found(kind: Kind, key: &str) -> Error {
-    Error::NotFound {
-        kind,
-        key: key.to_owned(),
-    }
+    Error::NotFound { kind, key: key.to_owned() }
 }
 
 #[cfg(test)]

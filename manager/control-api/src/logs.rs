@@ -22,10 +22,7 @@ impl ControlApi {
             ));
         }
         if keys.is_empty() {
-            return Err(Error::NotFound {
-                kind: Kind::Service,
-                key: "\"\"".to_owned(),
-            });
+            return Err(Error::NotFound { kind: Kind::Service, key: "\"\"".to_owned() });
         }
         let state = self.state();
         let mut selector = LogSelector::default();
@@ -71,14 +68,9 @@ fn check_readable<'a>(
             format!("the default log driver of the nodes of {name}")
         }
     };
-    Err(Error::Precondition(format!(
-        "{driver} does not support reading"
-    )))
+    Err(Error::Precondition(format!("{driver} does not support reading")))
 }
 
 fn not_found(name: &str) -> Error {
-    Error::NotFound {
-        kind: Kind::Service,
-        key: format!("or task {name}"),
-    }
+    Error::NotFound { kind: Kind::Service, key: format!("or task {name}") }
 }

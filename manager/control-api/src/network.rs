@@ -48,13 +48,12 @@ impl ControlApi {
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
         let id = network.id;
-        self.propose(vec![Action::Create(Object::from(network))])
-            .await?;
+        self.propose(vec![Action::Create(Object::from(network))]).await?;
         let state = self.state();
-        let network = state.network(id).cloned().ok_or_else(|| Error::NotFound {
-            kind: Kind::Network,
-            key: id.to_string(),
-        })?;
+        let network = state
+            .network(id)
+            .cloned()
+            .ok_or_else(|| Error::NotFound { kind: Kind::Network, key: id.to_string() })?;
         Ok(CreatedNetwork { network, warnings })
     }
 
@@ -73,10 +72,7 @@ impl ControlApi {
             ));
         }
         if state.network_by_name(&spec.name).is_some() || predefined(&spec.name).is_some() {
-            return Err(Error::NameTaken {
-                kind: Kind::Network,
-                name: spec.name,
-            });
+            return Err(Error::NameTaken { kind: Kind::Network, name: spec.name });
         }
         let network = Network {
             id: NetworkId::generate(&mut self.system.random()),
@@ -110,9 +106,7 @@ impl ControlApi {
         let known = PREDEFINED.iter().map(|driver| view::predefined(*driver));
         let stored = networks.iter().map(|network| view::of(&state, network));
         let views = known.chain(stored);
-        Ok(views
-            .filter(|view| crate::filter::network(&filters, view))
-            .collect())
+        Ok(views.filter(|view| crate::filter::network(&filters, view)).collect())
     }
 
     /// Returns a network with its services and tasks.
@@ -125,9 +119,7 @@ impl ControlApi {
         let mut details = NetworkDetails::of(&state, network);
         if self.caller == transport::authorize::Caller::Reader {
             // These are containers without a service.
-            details
-                .services
-                .retain(|service| service.id != types::ServiceId::MIN);
+            details.services.retain(|service| service.id != types::ServiceId::MIN);
         }
         Ok(details)
     }
@@ -140,14 +132,9 @@ impl ControlApi {
         }
         let state = self.state();
         let network = key::network(&state, key)?.clone();
-        state
-            .check_network_removal(network.id)
-            .map_err(Error::from_check)?;
-        self.propose(vec![Action::Remove {
-            id: ObjectId::Network(network.id),
-            version: None,
-        }])
-        .await?;
+        state.check_network_removal(network.id).map_err(Error::from_check)?;
+        self.propose(vec![Action::Remove { id: ObjectId::Network(network.id), version: None }])
+            .await?;
         Ok(network)
     }
 
@@ -226,17 +213,13 @@ pub struct CreatedNetwork {
 
 /// Adds the settings that the cluster has for all networks.
 pub(crate) fn apply_defaults(state: &State, spec: &mut NetworkSpec) {
-    let encrypt_all = state
-        .cluster()
-        .is_some_and(|cluster| cluster.spec.network.encrypt_all);
+    let encrypt_all = state.cluster().is_some_and(|cluster| cluster.spec.network.encrypt_all);
     spec.encrypted |= encrypt_all && spec.driver.is_global();
 }
 
 /// The driver of the predefined network with this name.
 fn predefined(name: &str) -> Option<types::network::NetworkDriver> {
-    PREDEFINED
-        .into_iter()
-        .find(|driver| driver.to_string().eq_ignore_ascii_case(name))
+    PREDEFINED.into_iter().find(|driver| driver.to_string().eq_ignore_ascii_case(name))
 }
 
 #[cfg(test)]

@@ -118,10 +118,7 @@ impl ControlApi {
         if node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
             self.check_demotion(&state, node)?;
         }
-        let changed = Node {
-            spec,
-            ..Node::clone(node)
-        };
+        let changed = Node { spec, ..Node::clone(node) };
         self.plan_node(state, changed).await
     }
 
@@ -158,10 +155,7 @@ impl ControlApi {
             let mut actions = vec![revoke(cluster, id, now)];
             actions.extend(orphan(&live, now));
             let version = Some(node.meta.version);
-            actions.push(Action::Remove {
-                id: ObjectId::Node(id),
-                version,
-            });
+            actions.push(Action::Remove { id: ObjectId::Node(id), version });
             match self.propose(actions).await {
                 Ok(_) => break,
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
@@ -174,11 +168,8 @@ impl ControlApi {
             if remaining.is_empty() {
                 return Ok(id);
             }
-            self.propose(orphan(
-                &remaining[..remaining.len().min(ORPHANS_MAX)],
-                self.system.now(),
-            ))
-            .await?;
+            self.propose(orphan(&remaining[..remaining.len().min(ORPHANS_MAX)], self.system.now()))
+                .await?;
         }
     }
 
@@ -204,10 +195,7 @@ impl ControlApi {
     }
 
     fn check_demotion(&self, state: &State, node: &Node) -> Result<(), Error> {
-        let managers = state
-            .nodes()
-            .filter(|it| it.spec.role == NodeRole::Manager)
-            .count();
+        let managers = state.nodes().filter(|it| it.spec.role == NodeRole::Manager).count();
         if managers <= 1 {
             return Err(Error::Precondition(
                 "attempting to demote the last manager of the swarm".to_owned(),
@@ -219,18 +207,11 @@ impl ControlApi {
         let down = |raft_id: u64| {
             state.nodes().any(|it| {
                 matches!(it.status.state, NodeState::Down | NodeState::Disconnected)
-                    && it
-                        .manager_status
-                        .as_ref()
-                        .is_some_and(|m| m.raft_id == raft_id)
+                    && it.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id)
             })
         };
-        let mut others: Vec<u64> = self
-            .status
-            .managers()
-            .into_iter()
-            .map(|manager| manager.raft_id)
-            .collect();
+        let mut others: Vec<u64> =
+            self.status.managers().into_iter().map(|manager| manager.raft_id).collect();
         if !others.contains(&manager.raft_id) {
             // It has no vote yet.
             return Ok(());
@@ -238,17 +219,11 @@ impl ControlApi {
         // Members that were demoted or belong to no node leave the group as well.
         let stays = |raft_id: u64| {
             let mut managers = state.nodes().filter(|it| it.spec.role == NodeRole::Manager);
-            managers.any(|it| {
-                it.manager_status
-                    .as_ref()
-                    .is_some_and(|m| m.raft_id == raft_id)
-            })
+            managers.any(|it| it.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id))
         };
         others.retain(|raft_id| *raft_id != manager.raft_id && stays(*raft_id));
-        let reachable = others
-            .iter()
-            .filter(|id| self.status.reachable(**id) && !down(**id))
-            .count();
+        let reachable =
+            others.iter().filter(|id| self.status.reachable(**id) && !down(**id)).count();
         let quorum = others.len() / 2 + 1;
         if reachable < quorum {
             return Err(Error::Precondition(format!(
@@ -294,17 +269,11 @@ fn check_removal(node: &Node, force: bool) -> Result<(), Error> {
 }
 
 fn stale(id: NodeId) -> Error {
-    Error::Stale {
-        object: format!("node {id}"),
-    }
+    Error::Stale { object: format!("node {id}") }
 }
 
 fn live_tasks(state: &State, node: NodeId) -> Vec<Arc<Task>> {
-    state
-        .tasks_on_node(node)
-        .filter(|task| !task.status.state.is_terminal())
-        .cloned()
-        .collect()
+    state.tasks_on_node(node).filter(|task| !task.status.state.is_terminal()).cloned().collect()
 }
 
 /// Marks tasks as orphaned, because their node will not report them again.
@@ -315,13 +284,7 @@ fn orphan(tasks: &[Arc<Task>], now: Timestamp) -> Vec<Action> {
         message: "node removed".to_owned(),
         ..task.status.clone()
     };
-    tasks
-        .iter()
-        .map(|task| Action::TaskStatus {
-            task: task.id,
-            status: status(task),
-        })
-        .collect()
+    tasks.iter().map(|task| Action::TaskStatus { task: task.id, status: status(task) }).collect()
 }
 
 /// Time for which a revocation is kept after the certificate expired.
@@ -330,15 +293,10 @@ const REVOKED_SLACK: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Revokes the certificate of a node until it expires, and removes expired revocations.
 fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
     // The certificate can be older than the current validity setting.
-    let expiry = cluster
-        .spec
-        .node_cert_expiry
-        .max(identity::NODE_VALIDITY_DEFAULT);
+    let expiry = cluster.spec.node_cert_expiry.max(identity::NODE_VALIDITY_DEFAULT);
     cluster.revoked.retain(|_, until| *until > now);
     cluster.access.demoted.remove(&node);
-    cluster
-        .revoked
-        .insert(node, now.plus(expiry + REVOKED_SLACK));
+    cluster.revoked.insert(node, now.plus(expiry + REVOKED_SLACK));
     Action::Update(Object::from(cluster))
 }
 

@@ -80,11 +80,8 @@ fn object_id(action: &Action) -> Option<ObjectId> {
         Action::Remove { id, .. } => *id,
         _ => return None,
     };
-    (!matches!(
-        id.kind(),
-        Kind::Cluster | Kind::Task | Kind::Stack | Kind::Certificate
-    ))
-    .then_some(id)
+    (!matches!(id.kind(), Kind::Cluster | Kind::Task | Kind::Stack | Kind::Certificate))
+        .then_some(id)
 }
 
 fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan> {
@@ -113,12 +110,7 @@ fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan>
             _ if fields.is_empty() => ObjectEffect::Keep,
             _ => ObjectEffect::Update,
         };
-        plans.push(ObjectPlan {
-            kind: id.kind().to_string(),
-            name: name(object),
-            effect,
-            fields,
-        });
+        plans.push(ObjectPlan { kind: id.kind().to_string(), name: name(object), effect, fields });
     }
     plans
 }
@@ -132,16 +124,12 @@ fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
     };
     let replicas = spec.mode.replicas().unwrap_or_default();
     let describe = |(number, step): (usize, Step)| {
-        let end = step
-            .duration
-            .map_or("until promoted".to_owned(), |time| format!("for {time:?}"));
+        let end = step.duration.map_or("until promoted".to_owned(), |time| format!("for {time:?}"));
         let (share, count) = (step.share, trial::candidates(replicas, step.share));
         FieldChange {
             field: format!("Trial.Step{number}"),
             old: None,
-            new: Some(format!(
-                "{share}% to {count} new beside {replicas} stable tasks, {end}"
-            )),
+            new: Some(format!("{share}% to {count} new beside {replicas} stable tasks, {end}")),
         }
     };
     (1..).zip(spec.update_steps()).map(describe).collect()
@@ -167,10 +155,7 @@ fn tasks(
     services: &BTreeSet<ServiceId>,
     objects: Vec<ObjectPlan>,
 ) -> ChangePlan {
-    let mut plan = ChangePlan {
-        objects,
-        ..ChangePlan::default()
-    };
+    let mut plan = ChangePlan { objects, ..ChangePlan::default() };
     for service in services {
         let [old, new] = [before, after].map(|state| active(state, *service));
         let stopped = old.iter().filter(|(id, _)| !new.contains_key(id));

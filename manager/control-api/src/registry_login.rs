@@ -60,10 +60,9 @@ impl ControlApi {
     pub async fn logout_registry(&self, registry: &str) -> Result<(), Error> {
         self.change_cluster(|cluster| {
             let removed = cluster.access.registries.remove(registry);
-            removed.map(drop).ok_or_else(|| Error::Unknown {
-                what: "registry",
-                key: registry.to_owned(),
-            })
+            removed
+                .map(drop)
+                .ok_or_else(|| Error::Unknown { what: "registry", key: registry.to_owned() })
         })
         .await
     }
@@ -91,12 +90,8 @@ mod tests {
         let api = Fixture::new(1, 0).await.api;
         for registry in ["reg.example", "reg.example:5000"] {
             let json = br#"{"RegistryToken":"secret"}"#.to_vec();
-            let sealed = api
-                .seal_key()
-                .seal(CREDENTIALS_CONTEXT.as_bytes(), json.into());
-            api.login_registry(registry, &sealed.unwrap())
-                .await
-                .unwrap();
+            let sealed = api.seal_key().seal(CREDENTIALS_CONTEXT.as_bytes(), json.into());
+            api.login_registry(registry, &sealed.unwrap()).await.unwrap();
         }
         api.logout_registry("reg.example").await.unwrap();
         api.logout_registry("reg.example").await.unwrap_err();

@@ -76,9 +76,7 @@ impl ControlApi {
                 rotation.skip_unreachable = true;
                 Ok(())
             }
-            None => Err(Error::Precondition(
-                "no root rotation is in progress".to_owned(),
-            )),
+            None => Err(Error::Precondition("no root rotation is in progress".to_owned())),
         })
         .await?;
         self.cluster()
@@ -93,10 +91,7 @@ impl ControlApi {
         let now = self.system.now();
         let (cert_pem, key_pem) = if request.cert_pem.is_empty() {
             if !request.key_pem.is_empty() {
-                return Err(invalid(
-                    "SigningCAKey",
-                    "a certificate is required for the key",
-                ));
+                return Err(invalid("SigningCAKey", "a certificate is required for the key"));
             }
             let generated =
                 RootCa::generate(now).map_err(|error| invalid("SigningCACert", error))?;
@@ -111,20 +106,12 @@ impl ControlApi {
         let parse = |pem: &str| RootBundle::from_pem(pem.to_owned()).map_err(broken);
         let root = parse(&current.cert_pem)?;
         if bundle.is_same_as(&root) {
-            return Ok(NewRoot {
-                cert_pem,
-                key_pem,
-                step: Step::Cancel,
-            });
+            return Ok(NewRoot { cert_pem, key_pem, step: Step::Cancel });
         }
         if let Some(rotation) = &current.rotation
             && bundle.is_same_as(&parse(&rotation.cert_pem)?)
         {
-            return Ok(NewRoot {
-                cert_pem,
-                key_pem,
-                step: Step::Continue,
-            });
+            return Ok(NewRoot { cert_pem, key_pem, step: Step::Continue });
         }
         if bundle.has_key_of(&root) {
             return Err(invalid(
@@ -142,19 +129,12 @@ impl ControlApi {
                         .to_owned(),
                 ));
             }
-            self.check_external_ca(spec, &cert_pem, &root, &bundle)
-                .await?;
+            self.check_external_ca(spec, &cert_pem, &root, &bundle).await?;
         }
-        let cross_signed_pem = self
-            .cross_sign(current, spec, &cert_pem, &key_pem, &root)
-            .await?;
+        let cross_signed_pem = self.cross_sign(current, spec, &cert_pem, &key_pem, &root).await?;
         root.follow(std::slice::from_ref(&cross_signed_pem), bundle, now)
             .map_err(|error| invalid("SigningCACert", error))?;
-        Ok(NewRoot {
-            cert_pem,
-            key_pem,
-            step: Step::Start { cross_signed_pem },
-        })
+        Ok(NewRoot { cert_pem, key_pem, step: Step::Start { cross_signed_pem } })
     }
 
     /// Checks that an external CA can sign with the new root CA, because the managers do not have
@@ -174,10 +154,7 @@ impl ControlApi {
             if external_ca.ca_cert_pem.trim() != cert_pem.trim() {
                 continue;
             }
-            match external_client(external_ca, roots.clone())
-                .check_reachable(tls)
-                .await
-            {
+            match external_client(external_ca, roots.clone()).check_reachable(tls).await {
                 Ok(()) => return Ok(()),
                 Err(error) => why = failure::chain(&error),
             }
@@ -210,10 +187,7 @@ impl ControlApi {
             if !is_present {
                 continue;
             }
-            match external_client(external_ca, root.clone())
-                .cross_sign(tls, &request)
-                .await
-            {
+            match external_client(external_ca, root.clone()).cross_sign(tls, &request).await {
                 Ok(pem) => return Ok(pem),
                 Err(error) => why = failure::chain(&error),
             }
@@ -271,10 +245,7 @@ fn apply(cluster: &mut Cluster, next: &NewRoot, skip_unreachable: bool, now: Tim
 fn external_client(external_ca: &ExternalCa, roots: RootBundle) -> external_ca::ExternalCa<'_> {
     external_ca::ExternalCa {
         url: &external_ca.url,
-        profile: external_ca
-            .options
-            .get("profile")
-            .map_or("", String::as_str),
+        profile: external_ca.options.get("profile").map_or("", String::as_str),
         roots,
     }
 }

@@ -25,10 +25,7 @@ impl ControlApi {
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
-        let hosts = list
-            .routes
-            .iter()
-            .filter(|it| checks_dns && it.route.is_in_dns());
+        let hosts = list.routes.iter().filter(|it| checks_dns && it.route.is_in_dns());
         let hosts: BTreeSet<String> = hosts.map(|it| it.route.host.clone()).collect();
         let lookups = futures::stream::iter(hosts)
             .map(|host| async { (host.clone(), self.internet.resolve(host).await) });
@@ -50,24 +47,15 @@ impl ControlApi {
     pub async fn retry_certificate(&self, host: &str) -> Result<(), Error> {
         let (host, _) = host_and_path(host).map_err(|problem| Invalid::new("Host", problem))?;
         let (state, now) = (self.state(), self.system.now());
-        if !state
-            .routes_of_host(&host)
-            .any(|(route, _)| route.tls == Tls::Auto)
-        {
-            return Err(Error::Precondition(format!(
-                "{host} has no route with tls=auto"
-            )));
+        if !state.routes_of_host(&host).any(|(route, _)| route.tls == Tls::Auto) {
+            return Err(Error::Precondition(format!("{host} has no route with tls=auto")));
         }
         self.stored_cluster()?
             .acme()
             .ok_or_else(|| Error::Precondition(check::NO_AUTHORITY.to_owned()))?;
-        let Some(failed) = state
-            .certificate(&host)
-            .filter(|it| !it.failures.error.is_empty())
+        let Some(failed) = state.certificate(&host).filter(|it| !it.failures.error.is_empty())
         else {
-            return Err(Error::Precondition(format!(
-                "no order for {host} has failed"
-            )));
+            return Err(Error::Precondition(format!("no order for {host} has failed")));
         };
         let earliest = schedule::earliest(&failed.failures);
         if earliest > now {
@@ -80,9 +68,7 @@ impl ControlApi {
         changed.failures.next_at = Timestamp::default();
         // A client that waits for the new order must not take this for its result.
         changed.failures.error.clear();
-        self.propose(vec![Action::Update(changed.into())])
-            .await
-            .map(drop)
+        self.propose(vec![Action::Update(changed.into())]).await.map(drop)
     }
 }
 
@@ -93,9 +79,7 @@ pub fn route_list(state: &State) -> RouteList {
         status(
             state,
             route,
-            views
-                .entry(service.id)
-                .or_insert_with(|| ServiceView::new(state, service)),
+            views.entry(service.id).or_insert_with(|| ServiceView::new(state, service)),
         )
     });
     let proxies = state.proxy_nodes().map(|node| ProxyStatus {
@@ -108,10 +92,7 @@ pub fn route_list(state: &State) -> RouteList {
             .map(|it| it.network.proxy_problem.clone())
             .unwrap_or_default(),
     });
-    let mut list = RouteList {
-        routes: routes.collect(),
-        proxies: proxies.collect(),
-    };
+    let mut list = RouteList { routes: routes.collect(), proxies: proxies.collect() };
     list.proxies.sort_by(|a, b| a.hostname.cmp(&b.hostname));
     list
 }
@@ -119,13 +100,10 @@ pub fn route_list(state: &State) -> RouteList {
 fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
     let (mut validity, mut next_order_at, mut problem) = (None, None, None);
     if route.tls == Tls::Auto {
-        let (certificate, settings) = (
-            state.certificate(&route.host),
-            state.cluster().and_then(|it| it.acme()),
-        );
-        validity = certificate
-            .and_then(|it| it.issued.as_ref())
-            .map(|it| (it.not_before, it.not_after));
+        let (certificate, settings) =
+            (state.certificate(&route.host), state.cluster().and_then(|it| it.acme()));
+        validity =
+            certificate.and_then(|it| it.issued.as_ref()).map(|it| (it.not_before, it.not_after));
         next_order_at = certificate
             .zip(settings)
             .map(|(it, settings)| schedule::order_at(it, &settings.acme_directory));
@@ -158,9 +136,7 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
     if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
     }
-    let validated = state
-        .certificates()
-        .filter(|it| it.issued.is_some() && it.failures.count == 0);
+    let validated = state.certificates().filter(|it| it.issued.is_some() && it.failures.count == 0);
     let known: BTreeSet<IpAddr> = state
         .proxy_nodes()
         .flat_map(|node| addresses_of(node))
@@ -169,9 +145,7 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
     let has_balancer = !state.cluster()?.proxy_settings().trusted_proxies.is_empty();
     // One wrong record suffices: clients choose any, and authorities prefer AAAA.
     let wrong = found.difference(&known).next().filter(|_| !has_balancer)?;
-    Some(format!(
-        "{host} points to {wrong}, which is not the address of a node with a proxy"
-    ))
+    Some(format!("{host} points to {wrong}, which is not the address of a node with a proxy"))
 }
 
 /// The address that a node uses in the swarm, and then its public ones.

@@ -21,9 +21,7 @@ impl ControlApi {
         spec: SecretSpec,
         sealed: Option<Vec<u8>>,
     ) -> Result<Arc<Secret>, Error> {
-        let plain = sealed
-            .map(|sealed| self.open_sent(&spec.name, &sealed))
-            .transpose()?;
+        let plain = sealed.map(|sealed| self.open_sent(&spec.name, &sealed)).transpose()?;
         self.create_content::<SecretId>(spec, plain).await
     }
 
@@ -72,8 +70,7 @@ impl ControlApi {
                 new_version = Some(vault.encode(id, read.newest() + 1, &plain)?);
             }
         }
-        self.write_update(update, &read, services, new_version)
-            .await
+        self.write_update(update, &read, services, new_version).await
     }
 
     /// Whether the newest version of a secret has this content. Only for callers that may update it.

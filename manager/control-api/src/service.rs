@@ -59,8 +59,7 @@ impl ControlApi {
     /// # Errors
     /// Fails if the spec is invalid, the image does not exist or the name is in use.
     pub async fn create_service(&self, spec: ServiceSpec) -> Result<ServiceChanged, Error> {
-        self.create_service_with(spec, ImageOptions::default())
-            .await
+        self.create_service_with(spec, ImageOptions::default()).await
     }
 
     /// Like [`Self::create_service`], with settings for the image.
@@ -102,11 +101,7 @@ impl ControlApi {
     ) -> Result<Vec<String>, Error> {
         // Reports errors before it queries the registry.
         resolve(&self.state(), &mut spec.clone())?;
-        release::check(
-            &self.state(),
-            None,
-            &Service::new(ServiceId::MIN, spec.clone()),
-        )?;
+        release::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
         self.check_level(required_level(spec))?;
         let warning = self.resolve_image(spec, image).await?;
         let warnings = validate::warnings(spec).into_iter();
@@ -125,10 +120,7 @@ impl ControlApi {
     ) -> Result<Service, Error> {
         resolve(state, &mut spec)?;
         if state.service_by_name(&spec.name).is_some() {
-            return Err(Error::NameTaken {
-                kind: Kind::Service,
-                name: spec.name,
-            });
+            return Err(Error::NameTaken { kind: Kind::Service, name: spec.name });
         }
         let id = ServiceId::generate(&mut self.system.random());
         let mut service = Service::new(id, spec);
@@ -151,8 +143,7 @@ impl ControlApi {
         let id = service.id;
         let credentials = self.stored_credentials(id, image).await?;
         service.registry_auth = credentials.unwrap_or_default();
-        self.propose(vec![Action::Create(Object::from(service))])
-            .await?;
+        self.propose(vec![Action::Create(Object::from(service))]).await?;
         self.stored_service(id)
     }
 
@@ -177,11 +168,7 @@ impl ControlApi {
     /// Removes a service. Its tasks stop afterward.
     pub async fn remove_service(&self, key: &str) -> Result<ServiceId, Error> {
         let id = key::service(&self.state(), key)?.id;
-        self.propose(vec![Action::Remove {
-            id: ObjectId::Service(id),
-            version: None,
-        }])
-        .await?;
+        self.propose(vec![Action::Remove { id: ObjectId::Service(id), version: None }]).await?;
         Ok(id)
     }
 
@@ -191,10 +178,7 @@ impl ControlApi {
         state
             .service(id)
             .map(redacted)
-            .ok_or_else(|| Error::NotFound {
-                kind: Kind::Service,
-                key: id.to_string(),
-            })
+            .ok_or_else(|| Error::NotFound { kind: Kind::Service, key: id.to_string() })
     }
 }
 
@@ -254,10 +238,7 @@ impl ServiceView {
     }
 
     fn with_runs(state: &State, service: &Arc<Service>, now: Timestamp) -> Self {
-        Self {
-            job: JobView::new(state, service, now),
-            ..Self::new(state, service)
-        }
+        Self { job: JobView::new(state, service, now), ..Self::new(state, service) }
     }
 }
 

@@ -75,9 +75,8 @@ impl ControlApi {
             draft.finish()?;
             inputs.vault = Vault::new(Some(self.store_key().await?));
         }
-        let changes = self.change_stack(&name, dry_run, Recording::AtOnce, |draft| {
-            deploy::plan(draft, &inputs)
-        });
+        let changes = self
+            .change_stack(&name, dry_run, Recording::AtOnce, |draft| deploy::plan(draft, &inputs));
         let mut plan = changes.await?.0;
         plan.warnings.splice(0..0, inputs.warnings);
         Ok(plan)
@@ -95,9 +94,8 @@ impl ControlApi {
         if let Some(target) = target::select(&state, name, to)? {
             self.check_earlier_images(&state, &target.objects).await?;
         }
-        let changes = self.change_stack(name, dry_run, Recording::Last, |draft| {
-            restore::plan(draft, to)
-        });
+        let changes =
+            self.change_stack(name, dry_run, Recording::Last, |draft| restore::plan(draft, to));
         changes.await.map(|(plan, _)| plan)
     }
 
@@ -178,11 +176,7 @@ impl ControlApi {
                 object.fields.clone_from(&same.fields);
             }
         }
-        Ok(ChangePlan {
-            tasks: effects.tasks,
-            kept_tasks: effects.kept_tasks,
-            ..plan
-        })
+        Ok(ChangePlan { tasks: effects.tasks, kept_tasks: effects.kept_tasks, ..plan })
     }
 }
 

@@ -22,10 +22,7 @@ impl ControlApi {
         filters: &[Filter],
     ) -> Result<Vec<Arc<Task>>, Error> {
         let mut filters = filters.to_vec();
-        for filter in filters
-            .iter_mut()
-            .filter(|it| it.is("node") && it.value == "self")
-        {
+        for filter in filters.iter_mut().filter(|it| it.is("node") && it.value == "self") {
             filter.value = self.status.self_id().to_string();
         }
         let filters = Filters::new(&filters, keys::TASK)?;

@@ -57,10 +57,7 @@ impl MembershipStatus for FakeMembership {
         members
             .iter()
             .rev()
-            .map(|raft_id| RaftMember {
-                raft_id: *raft_id,
-                addr: format!("10.0.0.{raft_id}:2377"),
-            })
+            .map(|raft_id| RaftMember { raft_id: *raft_id, addr: format!("10.0.0.{raft_id}:2377") })
             .collect()
     }
     async fn remove_member(&self, raft_id: u64) -> Result<(), String> {
@@ -92,10 +89,7 @@ impl LeaderRequests for FakeLeader {
             selector.tasks.len(),
             options.tail
         )];
-        let batch = LogBatch {
-            lines: vec![],
-            incomplete,
-        };
+        let batch = LogBatch { lines: vec![], incomplete };
         Ok(futures::stream::iter([Ok(batch)]).boxed())
     }
 }
@@ -118,20 +112,9 @@ impl Fixture {
         let group = Arc::new(FakeMembership::default());
         let leader = Arc::new(FakeLeader::default());
         group.members.lock().unwrap().extend(1..=managers);
-        let api = ControlApi::new(
-            store.clone(),
-            proposer.clone(),
-            group.clone(),
-            leader.clone(),
-        )
-        .as_caller(Caller::Local);
-        let fixture = Self {
-            api,
-            group,
-            leader,
-            store,
-            proposer,
-        };
+        let api = ControlApi::new(store.clone(), proposer.clone(), group.clone(), leader.clone())
+            .as_caller(Caller::Local);
+        let fixture = Self { api, group, leader, store, proposer };
         fixture.put(cluster()).await;
         for number in 1..=managers + workers {
             fixture.put(node(number, managers)).await;
@@ -163,10 +146,7 @@ impl Fixture {
         let id = TaskId::from_number(number);
         self.put(Task {
             node_id: Some(NodeId::from_number(node.into())),
-            status: TaskStatus {
-                state,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state, ..TaskStatus::default() },
             ..Task::new(id, service, slot)
         })
         .await;
@@ -175,36 +155,20 @@ impl Fixture {
 
     pub(crate) async fn node_state(&self, number: u64, state: NodeState) {
         let node = NodeId::from_number(number.into());
-        let status = NodeStatus {
-            state,
-            ..NodeStatus::default()
-        };
-        self.act(Action::NodeStatus {
-            node,
-            status,
-            description: None,
-        })
-        .await;
+        let status = NodeStatus { state, ..NodeStatus::default() };
+        self.act(Action::NodeStatus { node, status, description: None }).await;
     }
 }
 
 pub(crate) fn spec(name: &str) -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        name: name.to_owned(),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { name: name.to_owned(), ..ServiceSpec::default() };
     Arc::make_mut(&mut spec.task).container.image = "web:1".into();
     spec
 }
 
 pub(crate) fn cluster() -> Cluster {
     let root = RootCa::generate(Timestamp::now()).unwrap();
-    let token = || {
-        identity::JoinToken::generate(root.bundle())
-            .unwrap()
-            .reveal()
-            .to_string()
-    };
+    let token = || identity::JoinToken::generate(root.bundle()).unwrap().reveal().to_string();
     Cluster {
         root_ca: RootCaState {
             cert_pem: String::from_utf8(root.bundle().pem().to_vec()).unwrap(),
@@ -219,11 +183,7 @@ pub(crate) fn cluster() -> Cluster {
 
 fn node(number: u64, managers: u64) -> Node {
     let manager = number <= managers;
-    let role = if manager {
-        NodeRole::Manager
-    } else {
-        NodeRole::Worker
-    };
+    let role = if manager { NodeRole::Manager } else { NodeRole::Worker };
     Node {
         spec: NodeSpec {
             name: String::new(),
@@ -236,14 +196,9 @@ fn node(number: u64, managers: u64) -> Node {
             hostname: format!("n{number}"),
             ..NodeDescription::default()
         }),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
-        manager_status: manager.then(|| ManagerStatus {
-            raft_id: number,
-            addr: format!("10.0.0.{number}:2377"),
-        }),
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
+        manager_status: manager
+            .then(|| ManagerStatus { raft_id: number, addr: format!("10.0.0.{number}:2377") }),
         ..Node::new(NodeId::from_number(number.into()))
     }
 }

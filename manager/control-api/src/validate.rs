@@ -63,10 +63,7 @@ impl Invalid {
     /// Creates an error for the value of a field.
     #[must_use]
     pub fn new(field: impl Display, problem: impl Display) -> Self {
-        Self {
-            field: field.to_string(),
-            problem: problem.to_string(),
-        }
+        Self { field: field.to_string(), problem: problem.to_string() }
     }
 }
 
@@ -114,10 +111,7 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
 #[must_use]
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = placement::warnings(spec);
-    let is_divided = spec
-        .update_steps()
-        .iter()
-        .any(|step| (1..100).contains(&step.share));
+    let is_divided = spec.update_steps().iter().any(|step| (1..100).contains(&step.share));
     if is_divided && spec.endpoint.mode == EndpointMode::Dnsrr {
         warnings.push("with the endpoint mode dnsrr, new tasks receive no connections before a step with 100%".to_owned());
     }
@@ -155,10 +149,7 @@ pub fn node_spec(spec: &NodeSpec) -> Checked {
 pub(crate) fn labels(field: &str, labels: &Labels) -> Checked {
     for (key, value) in labels {
         if key.is_empty() {
-            return Err(Invalid::new(
-                field,
-                format!("the label with value {value:?} has no name"),
-            ));
+            return Err(Invalid::new(field, format!("the label with value {value:?} has no name")));
         }
         text::no_nul(format!("{field}[{key:?}]"), key)?;
         text::no_nul(format!("{field}[{key:?}]"), value)?;
@@ -179,15 +170,17 @@ fn mode(mode: ServiceMode) -> Checked {
             "Mode.Replicated.Replicas",
             format!("{replicas} replicas are too many: the limit is {REPLICAS_MAX} per service"),
         )),
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } if total_completions > REPLICAS_MAX => Err(Invalid::new(
-            "Mode.ReplicatedJob.TotalCompletions",
-            format!("{total_completions} completions are too many: the limit is {REPLICAS_MAX}"),
-        )),
-        ServiceMode::ReplicatedJob {
-            max_concurrent: 0, ..
-        } => Err(Invalid::new(
+        ServiceMode::ReplicatedJob { total_completions, .. }
+            if total_completions > REPLICAS_MAX =>
+        {
+            Err(Invalid::new(
+                "Mode.ReplicatedJob.TotalCompletions",
+                format!(
+                    "{total_completions} completions are too many: the limit is {REPLICAS_MAX}"
+                ),
+            ))
+        }
+        ServiceMode::ReplicatedJob { max_concurrent: 0, .. } => Err(Invalid::new(
             "Mode.ReplicatedJob.MaxConcurrent",
             "a job that runs no task at a time never ends: it must be at least 1",
         )),

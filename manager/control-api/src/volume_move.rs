@@ -40,11 +40,8 @@ impl ControlApi {
             );
             return Err(Invalid::new("Volume", problem).into());
         }
-        let request = MoveRequest {
-            volume,
-            from: self.optional_node(from)?,
-            to: self.optional_node(to)?,
-        };
+        let request =
+            MoveRequest { volume, from: self.optional_node(from)?, to: self.optional_node(to)? };
         let id = (u64::from(self.system.random_u32()) << 32) | u64::from(self.system.random_u32());
         let plan = || {
             let state = self.state();
@@ -76,18 +73,12 @@ impl ControlApi {
     /// # Errors
     /// Fails if there is no such move.
     pub async fn cancel_volume_move(&self, volume: &str, from: &str) -> Result<u64, Error> {
-        let request = MoveRequest {
-            volume,
-            from: self.optional_node(from)?,
-            to: None,
-        };
+        let request = MoveRequest { volume, from: self.optional_node(from)?, to: None };
         // A concurrent switch conflicts in the version of the cluster, so only one of both decides.
         self.change_cluster(|cluster| {
             let mut moves = cluster.volume_moves.iter();
             if !moves.any(|moving| moving.volumes.contains(volume)) {
-                return Err(Error::Precondition(format!(
-                    "volume {volume} is not moving"
-                )));
+                return Err(Error::Precondition(format!("volume {volume} is not moving")));
             }
             scheduler::cancel_move(&mut cluster.volume_moves, request, self.system.now())
                 .map_err(Error::Precondition)
@@ -99,21 +90,12 @@ impl ControlApi {
     pub fn get_volume_move(&self, id: u64) -> Result<VolumeMoveView, Error> {
         let state = self.state();
         let found = state.volume_moves().iter().find(|moving| moving.id == id);
-        let moving = found.ok_or_else(|| Error::Unknown {
-            what: "move",
-            key: format!("{id:016x}"),
-        })?;
-        let hostname = |id: NodeId| {
-            state
-                .node(id)
-                .map_or_else(|| id.to_string(), |node| node.hostname())
-        };
-        let description = state
-            .node(moving.to)
-            .and_then(|node| node.description.as_ref());
-        let mut reports = description
-            .into_iter()
-            .flat_map(|found| &found.volume_moves);
+        let moving =
+            found.ok_or_else(|| Error::Unknown { what: "move", key: format!("{id:016x}") })?;
+        let hostname =
+            |id: NodeId| state.node(id).map_or_else(|| id.to_string(), |node| node.hostname());
+        let description = state.node(moving.to).and_then(|node| node.description.as_ref());
+        let mut reports = description.into_iter().flat_map(|found| &found.volume_moves);
         let mut pending = moving.pending.iter().filter_map(|id| state.node(*id));
         let is_awaited = pending.any(|node| {
             matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
@@ -123,10 +105,7 @@ impl ControlApi {
             volume_move: moving.clone(),
             from: hostname(moving.from),
             to: hostname(moving.to),
-            report: reports
-                .find(|report| report.id == id)
-                .cloned()
-                .unwrap_or_default(),
+            report: reports.find(|report| report.id == id).cloned().unwrap_or_default(),
             has_ended: moving.phase.is_decided() && !is_awaited,
         })
     }
@@ -142,9 +121,7 @@ impl ControlApi {
         if key.is_empty() {
             return Ok(None);
         }
-        Ok(Some(
-            key::node(&self.state(), key, self.status.self_id())?.id,
-        ))
+        Ok(Some(key::node(&self.state(), key, self.status.self_id())?.id))
     }
 }
 

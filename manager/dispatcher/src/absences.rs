@@ -24,11 +24,7 @@ pub(crate) struct Absences {
 
 impl Absences {
     pub(crate) fn new(store: Store, answers: Answers) -> Self {
-        Self {
-            store,
-            answers,
-            since: Mutex::default(),
-        }
+        Self { store, answers, since: Mutex::default() }
     }
 
     pub(crate) fn begin(&self, node: NodeId, now: Instant) {

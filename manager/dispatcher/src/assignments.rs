@@ -19,11 +19,7 @@ pub(crate) struct Assignments {
 
 impl Assignments {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self {
-            node,
-            sent: BTreeMap::new(),
-            number: 0,
-        }
+        Self { node, sent: BTreeMap::new(), number: 0 }
     }
 
     /// Returns the complete set. Dependencies of tasks precede them. The `held` tasks replace the stored ones.
@@ -33,12 +29,9 @@ impl Assignments {
         held: Vec<Task>,
         contents: Difference,
     ) -> wire::Assignments {
-        let tasks = state
-            .tasks_on_node(self.node)
-            .filter(|task| is_assigned(task, self.node));
+        let tasks = state.tasks_on_node(self.node).filter(|task| is_assigned(task, self.node));
         self.sent = tasks.map(|task| (task.id, task.clone())).collect();
-        self.sent
-            .extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
+        self.sent.extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
         let mut changes = contents.updates;
         changes.extend(self.sent.values().map(|task| update(task)));
         self.set(Kind::Complete, state, changes)
@@ -129,13 +122,9 @@ fn is_same_assignment(a: &Task, b: &Task) -> bool {
 }
 
 fn update(task: &Task) -> wire::AssignmentChange {
-    wire::AssignmentChange {
-        change: Some(Change::UpdateTask(Box::new(task.into()))),
-    }
+    wire::AssignmentChange { change: Some(Change::UpdateTask(Box::new(task.into()))) }
 }
 
 fn remove(task: TaskId) -> wire::AssignmentChange {
-    wire::AssignmentChange {
-        change: Some(Change::RemoveTask(task.to_string())),
-    }
+    wire::AssignmentChange { change: Some(Change::RemoveTask(task.to_string())) }
 }

@@ -28,9 +28,9 @@ impl Dispatcher {
         for node in state.nodes() {
             let session = leadership.liveness().session(node.id).cloned();
             let response = match (session, node.status.state) {
-                (Some(session), _) => session
-                    .check(with_hosts)
-                    .ok_or("too many checks are waiting for this node"),
+                (Some(session), _) => {
+                    session.check(with_hosts).ok_or("too many checks are waiting for this node")
+                }
                 (None, NodeState::Down) => Err("the node is down"),
                 (None, NodeState::Disconnected) => {
                     Err("swarmd is not connected, but the machine answers")
@@ -52,8 +52,7 @@ impl Dispatcher {
             checks.push(verdict.of(node, hostname));
         }
         // Sessions also end with the leadership, which says nothing about their nodes.
-        self.leadership()
-            .filter(|current| Arc::ptr_eq(current, &leadership))?;
+        self.leadership().filter(|current| Arc::ptr_eq(current, &leadership))?;
         if with_hosts {
             add_address_conflicts(&mut checks, &leadership.store.state());
         }

@@ -55,12 +55,7 @@ impl Leadership {
                 "node {hostname} receives too many requests: try again"
             )));
         }
-        let ContainerRequest {
-            method,
-            user,
-            origin,
-            ..
-        } = request;
+        let ContainerRequest { method, user, origin, .. } = request;
         tracing::debug!(user, origin, method, %node, %manager, "permitted request to a container");
         Ok(id)
     }

@@ -32,13 +32,7 @@ pub(crate) struct Difference {
 
 impl Contents {
     pub(crate) fn new(node: NodeId, seal_key: Option<SealKey>, fetches: Fetches) -> Self {
-        Self {
-            node,
-            seal_key,
-            sent: BTreeSet::new(),
-            users: BTreeSet::new(),
-            fetches,
-        }
+        Self { node, seal_key, sent: BTreeSet::new(), users: BTreeSet::new(), fetches }
     }
 
     /// Public key of the agent.
@@ -120,12 +114,7 @@ impl Contents {
         self.fetches.begin(key, || Fetch {
             key,
             task: task.id,
-            driver: secret
-                .spec
-                .driver
-                .as_ref()
-                .map(|it| it.name.clone())
-                .unwrap_or_default(),
+            driver: secret.spec.driver.as_ref().map(|it| it.name.clone()).unwrap_or_default(),
             request: Request::new(secret, service, task),
             seal_key,
         });
@@ -138,9 +127,7 @@ impl Contents {
             Ok(sealed) => content.data = sealed,
             Err(problem) => content.error = problem,
         }
-        Some(wire::AssignmentChange {
-            change: Some(Change::UpdateSecret(content)),
-        })
+        Some(wire::AssignmentChange { change: Some(Change::UpdateSecret(content)) })
     }
 
     fn update(
@@ -162,9 +149,7 @@ impl Contents {
                 })
             }
         };
-        Some(wire::AssignmentChange {
-            change: Some(change),
-        })
+        Some(wire::AssignmentChange { change: Some(change) })
     }
 
     /// Encrypts the secret for the agent. The plaintext is only in one buffer.
@@ -203,10 +188,7 @@ fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
         return key;
     };
     let has_driver = state.secret(id).is_some_and(|it| it.spec.driver.is_some());
-    ContentKey {
-        task: has_driver.then_some(task.id),
-        ..key
-    }
+    ContentKey { task: has_driver.then_some(task.id), ..key }
 }
 
 /// Whether a change from `old` to `new` may change the contents on the node: a secret or config is
@@ -230,9 +212,7 @@ fn removal(key: &ContentKey) -> wire::AssignmentChange {
         ContentId::Secret(_) => Change::RemoveSecret(to_wire(key)),
         ContentId::Config(_) => Change::RemoveConfig(to_wire(key)),
     };
-    wire::AssignmentChange {
-        change: Some(change),
-    }
+    wire::AssignmentChange { change: Some(change) }
 }
 
 fn to_wire(key: &ContentKey) -> wire::ContentKey {

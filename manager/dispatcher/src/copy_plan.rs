@@ -56,10 +56,7 @@ impl CopyPlan {
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
             let keepers = candidates.keepers(digest, &holders, is_overdue);
             for node in keepers.into_values() {
-                let copy = ImageCopy {
-                    name: name.clone(),
-                    sources: sources(&holders, node),
-                };
+                let copy = ImageCopy { name: name.clone(), sources: sources(&holders, node) };
                 let copies = plan.copies.entry(node.id).or_default();
                 copies.push(copy);
                 if copies.len() == NODE_COPIES_MAX {
@@ -232,9 +229,7 @@ fn sources(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
     others.sort_by_cached_key(|(other, image)| {
         (Reverse(image.signatures), hash((other.id, node.id)))
     });
-    let sources = others
-        .iter()
-        .filter_map(|(other, _)| Some((other.id, other.status.addr?)));
+    let sources = others.iter().filter_map(|(other, _)| Some((other.id, other.status.addr?)));
     sources.take(SOURCES_MAX).collect()
 }
 

@@ -13,9 +13,7 @@ pub(crate) fn description_of(
     description: proto::objects::NodeDescription,
 ) -> Result<NodeDescription, Status> {
     if description.encoded_len() > DESCRIPTION_BYTES_MAX {
-        return Err(Status::invalid_argument(
-            "the node description is too large",
-        ));
+        return Err(Status::invalid_argument("the node description is too large"));
     }
     let mut description = NodeDescription::try_from(description)
         .map_err(|e| Status::invalid_argument(format!("invalid node description: {e}")))?;
@@ -32,10 +30,7 @@ mod tests {
     #[test]
     fn long_hostnames_are_truncated() {
         let hostname = |hostname: String| {
-            let description = proto::objects::NodeDescription {
-                hostname,
-                ..Default::default()
-            };
+            let description = proto::objects::NodeDescription { hostname, ..Default::default() };
             description_of(description).unwrap().hostname
         };
         assert_eq!(hostname("a".repeat(64)), "a".repeat(64));

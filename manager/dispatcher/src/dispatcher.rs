@@ -44,10 +44,7 @@ impl Dispatcher {
     /// Creates an inactive dispatcher.
     #[must_use]
     pub fn new(options: Options) -> Self {
-        Self {
-            options: Arc::new(options),
-            leadership: Arc::default(),
-        }
+        Self { options: Arc::new(options), leadership: Arc::default() }
     }
 
     /// Serves sessions until `shutdown`. Runs while this manager is the leader.
@@ -56,10 +53,7 @@ impl Dispatcher {
         let (writer, queue) = Writer::new();
         let (event_writer, writing_events) = EventWriter::new(self.options.proposer.clone());
         let leadership = Arc::new(Leadership::new(&self.options, writer, event_writer));
-        let active = Active {
-            dispatcher: self,
-            leadership: leadership.clone(),
-        };
+        let active = Active { dispatcher: self, leadership: leadership.clone() };
         let mut tasks = JoinSet::new();
         tasks.spawn(writing_events);
         let options = &self.options;
@@ -70,11 +64,7 @@ impl Dispatcher {
         ));
         // The watch starts before the state is read, so that no change is missed.
         let (watch, copy_watch) = (options.store.watch(), options.store.watch());
-        if shutdown
-            .run_until_cancelled(inherit(&leadership))
-            .await
-            .is_some()
-        {
+        if shutdown.run_until_cancelled(inherit(&leadership)).await.is_some() {
             // Before the first session, whose node would otherwise release its copies for a moment.
             let mut copier = Copier::default();
             copier.plan(&leadership);
@@ -110,23 +100,16 @@ impl Dispatcher {
 
     /// The requests that proxies have reported since the last call.
     pub fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
-        self.leadership()
-            .map_or(vec![], |it| it.loads.take_requests())
+        self.leadership().map_or(vec![], |it| it.loads.take_requests())
     }
 
     /// The current leadership, if this manager is the leader.
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
-        self.leadership
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.leadership.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn set_leadership(&self, leadership: Option<Arc<Leadership>>) {
-        *self
-            .leadership
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = leadership;
+        *self.leadership.lock().unwrap_or_else(PoisonError::into_inner) = leadership;
     }
 }
 
@@ -176,20 +159,14 @@ async fn lead(leadership: &Leadership, mut watch: store::Watch, monitor: &LoopMo
     loop {
         let step = monitor.activity().begin();
         // All earlier changes are marked in the sessions.
-        monitor.record_run(
-            leadership.system.now(),
-            version,
-            leadership.writer.queue_length(),
-        );
+        monitor.record_run(leadership.system.now(), version, leadership.writer.queue_length());
         if look_at <= Instant::now() {
             let again_at = leadership.investigate(&leadership.store.state(), Instant::now());
             look_at = again_at.unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
             may_look_at = Instant::now() + INVESTIGATION_INTERVAL_MIN;
         }
-        let expiry = leadership
-            .liveness()
-            .next_expiry()
-            .unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
+        let expiry =
+            leadership.liveness().next_expiry().unwrap_or_else(|| Instant::now() + IDLE_PERIOD);
         drop(step);
         let actions = tokio::select! {
             event = watch.next() => {

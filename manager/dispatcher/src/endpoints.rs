@@ -65,10 +65,7 @@ impl SentEndpoints {
         shared: &mut SharedRecords,
     ) -> Vec<EncodedChange> {
         *self = Self::default();
-        let dirty = DirtyEndpoints {
-            settings: true,
-            ..DirtyEndpoints::default()
-        };
+        let dirty = DirtyEndpoints { settings: true, ..DirtyEndpoints::default() };
         self.incremental(state, node, on, dirty, shared)
     }
 
@@ -95,10 +92,7 @@ impl SentEndpoints {
         let mut changes = vec![];
         if dirty.settings {
             let settings = Change::NetworkSettings((&derive::settings(state, node)).into());
-            let Record {
-                fingerprint,
-                encoded,
-            } = Record::new(settings);
+            let Record { fingerprint, encoded } = Record::new(settings);
             if self.settings.replace(fingerprint) != Some(fingerprint) {
                 changes.push(encoded);
             }

@@ -42,11 +42,7 @@ impl Probe {
 
     /// Time of the next evaluation.
     fn due(&self) -> Instant {
-        let after = if self.is_answered {
-            CALL_PERIOD
-        } else {
-            RESPONSE_TIME_MAX
-        };
+        let after = if self.is_answered { CALL_PERIOD } else { RESPONSE_TIME_MAX };
         self.at + after
     }
 }
@@ -124,9 +120,7 @@ impl FailureDetector {
             findings.again_at = [findings.again_at, due].into_iter().flatten().min();
         }
         let lost = silent.iter().copied();
-        findings.lost = lost
-            .filter(|node| self.is_lost(*node, &silent, known))
-            .collect();
+        findings.lost = lost.filter(|node| self.is_lost(*node, &silent, known)).collect();
         for node in &findings.lost {
             self.calls.remove(node);
         }
@@ -159,9 +153,7 @@ mod tests {
     }
 
     fn number(node: NodeId) -> u128 {
-        (1..100)
-            .find(|one| NodeId::from_number(*one) == node)
-            .unwrap()
+        (1..100).find(|one| NodeId::from_number(*one) == node).unwrap()
     }
 
     impl NodeLookup for Cluster {
@@ -215,19 +207,11 @@ mod tests {
             let mut detector = FailureDetector::default();
             reports(&mut detector, &reported);
             let first = detector.evaluate(start, &five);
-            assert_eq!(
-                (first.to_probe, first.lost),
-                (ids(&[5]), vec![]),
-                "{reported:?}"
-            );
+            assert_eq!((first.to_probe, first.lost), (ids(&[5]), vec![]), "{reported:?}");
             assert_eq!(first.again_at, Some(start + RESPONSE_TIME_MAX));
             assert_eq!(detector.evaluate(later(start, 999), &five).lost, []);
             let found = detector.evaluate(later(start, 1000), &five);
-            assert_eq!(
-                found.lost,
-                ids(if is_lost { &[5] } else { &[] }),
-                "{reported:?}"
-            );
+            assert_eq!(found.lost, ids(if is_lost { &[5] } else { &[] }), "{reported:?}");
             assert_eq!(found.to_probe, []);
         }
     }
@@ -250,10 +234,7 @@ mod tests {
         // After it stops responding, the next probe fails.
         let at = later(start, 10_000);
         assert_eq!(detector.evaluate(at, &five).to_probe, ids(&[5]));
-        assert_eq!(
-            detector.evaluate(at + RESPONSE_TIME_MAX, &five).lost,
-            ids(&[5])
-        );
+        assert_eq!(detector.evaluate(at + RESPONSE_TIME_MAX, &five).lost, ids(&[5]));
     }
 
     #[test]
@@ -261,16 +242,7 @@ mod tests {
         let (start, five) = (Instant::now(), cluster(5));
         let mut detector = FailureDetector::default();
         // Three nodes died after they had reported that all peers were alive.
-        reports(
-            &mut detector,
-            &[
-                (1, &[3, 4, 5]),
-                (2, &[3, 4, 5]),
-                (3, &[]),
-                (4, &[]),
-                (5, &[]),
-            ],
-        );
+        reports(&mut detector, &[(1, &[3, 4, 5]), (2, &[3, 4, 5]), (3, &[]), (4, &[]), (5, &[])]);
         assert_eq!(detector.evaluate(start, &five).to_probe, ids(&[3, 4, 5]));
         let found = detector.evaluate(start + RESPONSE_TIME_MAX, &five);
         assert_eq!(found.lost, ids(&[3, 4, 5]));
@@ -281,10 +253,7 @@ mod tests {
         let (start, mut five) = (Instant::now(), cluster(5));
         five.strangers = [1, 2, 3].into();
         let mut detector = FailureDetector::default();
-        reports(
-            &mut detector,
-            &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[]), (5, &[5])],
-        );
+        reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[]), (5, &[5])]);
         detector.evaluate(start, &five);
         assert_eq!(detector.evaluate(start + RESPONSE_TIME_MAX, &five).lost, []);
     }
@@ -311,10 +280,7 @@ mod tests {
         detector.forget(id(1), 7);
         assert_eq!(detector.evaluate(start, &three).to_probe, ids(&[3]));
         detector.forget(id(1), 1);
-        assert_eq!(
-            detector.evaluate(start + RESPONSE_TIME_MAX, &three),
-            Detection::default()
-        );
+        assert_eq!(detector.evaluate(start + RESPONSE_TIME_MAX, &three), Detection::default());
     }
 
     #[test]
@@ -326,9 +292,6 @@ mod tests {
         let late = later(start, 5000);
         detector.postpone(late);
         assert_eq!(detector.evaluate(late, &three).lost, []);
-        assert_eq!(
-            detector.evaluate(late + RESPONSE_TIME_MAX, &three).lost,
-            ids(&[3])
-        );
+        assert_eq!(detector.evaluate(late + RESPONSE_TIME_MAX, &three).lost, ids(&[3]));
     }
 }

@@ -60,12 +60,12 @@ impl ImageSources {
             .chain(downloads.keys())
             .copied()
             .filter(|id| *id != node && !failed.contains(id));
-        let best = candidates
-            .filter_map(|id| Some((depth(downloads, id, node)?, id)))
-            .min_by_key(|&(depth, id)| {
+        let best = candidates.filter_map(|id| Some((depth(downloads, id, node)?, id))).min_by_key(
+            |&(depth, id)| {
                 let children = children(id);
                 (children >= CHILDREN_MAX, depth, children, id)
-            });
+            },
+        );
         let parent = best.map(|(_, id)| id);
         downloads.insert(node, Download { parent, since: now });
         parent.map_or(Source::Registry, Source::Node)
@@ -119,15 +119,7 @@ mod tests {
         let from = |number| Source::Node(node(number));
         assert_eq!(
             selected,
-            [
-                Source::Registry,
-                from(1),
-                from(1),
-                from(2),
-                from(3),
-                from(2),
-                from(3)
-            ]
+            [Source::Registry, from(1), from(1), from(2), from(3), from(2), from(3)]
         );
     }
 
@@ -155,11 +147,7 @@ mod tests {
         assert_eq!(source, Source::Registry);
         sources.failed("web", node(1));
         let source = sources.select("web", node(2), &nodes(&[1]), &none, now);
-        assert_eq!(
-            source,
-            Source::Node(node(3)),
-            "reads from node 1 until it fails"
-        );
+        assert_eq!(source, Source::Node(node(3)), "reads from node 1 until it fails");
     }
 
     #[test]

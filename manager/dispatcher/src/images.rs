@@ -35,10 +35,8 @@ impl Leadership {
         if task.node_id != Some(node) {
             return None;
         }
-        let mut source = wire::ImageSource {
-            task_id: request.task_id.clone(),
-            ..wire::ImageSource::default()
-        };
+        let mut source =
+            wire::ImageSource { task_id: request.task_id.clone(), ..wire::ImageSource::default() };
         if !request.unused_images.is_empty() {
             let images = request.unused_images.iter().take(NODE_IMAGES_MAX);
             let images: Vec<NodeImage> = images.cloned().map(Into::into).collect();
@@ -65,9 +63,7 @@ impl Leadership {
         let failed = request.failed_node_ids.iter();
         let failed: BTreeSet<NodeId> = failed.filter_map(|id| id.parse().ok()).collect();
         // Without a digest, another node can have another image of this name.
-        let other = image
-            .digest()
-            .and_then(|digest| self.other_node(&state, digest, node, failed));
+        let other = image.digest().and_then(|digest| self.other_node(&state, digest, node, failed));
         match other {
             Some((id, addr)) => {
                 source.node_id = id.to_string();
@@ -89,10 +85,7 @@ impl Leadership {
     fn former_holders(&self, state: &State, digest: &str) -> Vec<String> {
         let planned = self.copy_plan().hostnames.get(digest).cloned();
         let mut hostnames = planned.unwrap_or_default();
-        let lost = state
-            .cluster()
-            .into_iter()
-            .flat_map(|cluster| &cluster.lost_images);
+        let lost = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_images);
         let lost = lost.filter(|lost| lost.digest == digest);
         hostnames.extend(lost.map(|lost| lost.hostname.clone()));
         hostnames.into_iter().collect()
@@ -109,9 +102,7 @@ impl Leadership {
         let holders: BTreeSet<NodeId> = holders(state, digest).map(|(id, _)| id).collect();
         loop {
             let now = Instant::now();
-            let selected = self
-                .image_sources()
-                .select(digest, node, &failed, &holders, now);
+            let selected = self.image_sources().select(digest, node, &failed, &holders, now);
             let Source::Node(id) = selected else {
                 return None;
             };
@@ -129,9 +120,7 @@ impl Leadership {
         digest: &str,
         node: NodeId,
     ) -> Vec<wire::ImageHolder> {
-        let mut others: Vec<_> = holders(state, digest)
-            .filter(|(id, _)| *id != node)
-            .collect();
+        let mut others: Vec<_> = holders(state, digest).filter(|(id, _)| *id != node).collect();
         others.sort_by_key(|(_, image)| Reverse(image.signatures));
         let permitted = others.into_iter().filter_map(|(id, _)| {
             let addr = self.permit_reader(state, id, digest, node)?;
@@ -160,9 +149,7 @@ impl Leadership {
 
 /// The ready nodes that have an image.
 fn holders<'a>(state: &'a State, digest: &'a str) -> impl Iterator<Item = (NodeId, &'a NodeImage)> {
-    let ready = state
-        .nodes()
-        .filter(|node| node.status.state == NodeState::Ready);
+    let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready);
     ready.filter_map(move |node| {
         let mut images = node.description.as_ref()?.images.iter();
         let image = images.find(|image| image.digests.iter().any(|it| it == digest))?;

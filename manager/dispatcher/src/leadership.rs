@@ -72,10 +72,7 @@ impl Leadership {
             secret_drivers: options.secret_drivers.clone(),
             system: options.system.clone(),
             loads: Loads::default(),
-            absences: Arc::new(Absences::new(
-                options.store.clone(),
-                options.answers.clone(),
-            )),
+            absences: Arc::new(Absences::new(options.store.clone(), options.answers.clone())),
             answers: options.answers.clone(),
             sessions: TaskTracker::new(),
             expiry_changed: Notify::new(),
@@ -94,15 +91,11 @@ impl Leadership {
     }
 
     pub(crate) fn failure_detector(&self) -> MutexGuard<'_, FailureDetector> {
-        self.failure_detector
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.failure_detector.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn image_sources(&self) -> MutexGuard<'_, ImageSources> {
-        self.image_sources
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.image_sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn copy_plan(&self) -> Arc<CopyPlan> {
@@ -111,16 +104,11 @@ impl Leadership {
     }
 
     pub(crate) fn set_copy_plan(&self, plan: Arc<CopyPlan>) {
-        *self
-            .copy_plan
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = plan;
+        *self.copy_plan.lock().unwrap_or_else(PoisonError::into_inner) = plan;
     }
 
     pub(crate) fn audiences(&self) -> MutexGuard<'_, Audiences> {
-        self.audiences
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.audiences.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn records(&self) -> MutexGuard<'_, SharedRecords> {
@@ -135,9 +123,7 @@ impl Leadership {
         Limits {
             heartbeat_period: spec.heartbeat_period,
             disconnect_grace: spec.disconnect_grace,
-            replace_after: spec
-                .replace_after
-                .filter(|time| *time < spec.disconnect_grace),
+            replace_after: spec.replace_after.filter(|time| *time < spec.disconnect_grace),
         }
     }
 
@@ -162,15 +148,8 @@ impl Leadership {
 
     /// Marks dirty records in the sessions that a commit affects.
     pub(crate) fn route(&self, commit: &Commit, now: Instant) {
-        if commit
-            .changes
-            .iter()
-            .any(|change| route_keys::is_of_interest(change, &commit.state))
-        {
-            commit
-                .state
-                .proxy_nodes()
-                .for_each(|node| self.mark_node(node, node));
+        if commit.changes.iter().any(|change| route_keys::is_of_interest(change, &commit.state)) {
+            commit.state.proxy_nodes().for_each(|node| self.mark_node(node, node));
         }
         for change in &commit.changes {
             for marked in endpoints::concerns(change, &commit.state) {
@@ -200,10 +179,7 @@ impl Leadership {
                 (Some(Object::Service(old)), Some(Object::Service(new)))
                     if old.scaling.is_some() != new.scaling.is_some() =>
                 {
-                    commit
-                        .state
-                        .tasks_of_service(new.id)
-                        .for_each(|task| self.mark_task(task));
+                    commit.state.tasks_of_service(new.id).for_each(|task| self.mark_task(task));
                 }
                 // The initial transaction, services, and empty transactions.
                 (_, _) => {}
@@ -218,10 +194,7 @@ impl Leadership {
             for mailbox in liveness.sessions() {
                 mailbox.mark(|dirty| dirty.all = true);
             }
-            liveness
-                .nodes()
-                .filter(|id| state.node(*id).is_none())
-                .collect()
+            liveness.nodes().filter(|id| state.node(*id).is_none()).collect()
         };
         for node in gone {
             self.end_session_of(node);
@@ -232,10 +205,7 @@ impl Leadership {
     /// as down, although their heartbeats are waiting to be read.
     pub(crate) fn extend_after_pause(&self, late: Duration) {
         if late >= self.limits().heartbeat_period {
-            tracing::warn!(
-                ?late,
-                "manager was suspended, extending heartbeat deadlines"
-            );
+            tracing::warn!(?late, "manager was suspended, extending heartbeat deadlines");
             self.liveness().postpone(late);
         }
     }
@@ -277,10 +247,7 @@ impl Leadership {
     /// Evaluates what nodes report of each other: requests a heartbeat from reported nodes, and
     /// expires unreachable ones after the grace. Returns when to evaluate again.
     pub(crate) fn investigate(&self, state: &State, now: Instant) -> Option<Instant> {
-        let known = NodeTable {
-            leadership: self,
-            state,
-        };
+        let known = NodeTable { leadership: self, state };
         let findings = self.failure_detector().evaluate(now, &known);
         let limits = self.limits();
         let mut liveness = self.liveness();
@@ -375,9 +342,7 @@ struct NodeTable<'a> {
 
 impl NodeLookup for NodeTable<'_> {
     fn is_in_use(&self, node: NodeId) -> bool {
-        self.state
-            .node(node)
-            .is_some_and(|node| node.status.state != NodeState::Down)
+        self.state.node(node).is_some_and(|node| node.status.state != NodeState::Down)
     }
 
     fn has_session(&self, node: NodeId) -> bool {
@@ -397,15 +362,7 @@ pub(crate) fn not_registered(node: NodeId) -> Status {
 
 /// Creates a change of a node's state; its address stays.
 fn status(node: &Node, state: NodeState, message: &str, is_unreachable: bool) -> Action {
-    let status = NodeStatus {
-        state,
-        message: message.to_owned(),
-        addr: node.status.addr,
-        is_unreachable,
-    };
-    Action::NodeStatus {
-        node: node.id,
-        status,
-        description: None,
-    }
+    let status =
+        NodeStatus { state, message: message.to_owned(), addr: node.status.addr, is_unreachable };
+    Action::NodeStatus { node: node.id, status, description: None }
 }

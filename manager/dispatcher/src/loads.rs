@@ -27,14 +27,7 @@ impl Loads {
         let mut loads = self.lock();
         for &task in &measured.0 {
             if let Some(&nano_cpus) = report.nano_cpus.get(task.as_str()) {
-                loads.insert(
-                    task,
-                    TaskLoad {
-                        task,
-                        nano_cpus,
-                        received_at,
-                    },
-                );
+                loads.insert(task, TaskLoad { task, nano_cpus, received_at });
             }
         }
     }
@@ -49,14 +42,8 @@ impl Loads {
             return;
         }
         let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
-        for mut report in message
-            .reports
-            .into_iter()
-            .flat_map(RequestReport::try_from)
-        {
-            if state
-                .service(report.service)
-                .and_then(|it| it.counted_since())
+        for mut report in message.reports.into_iter().flat_map(RequestReport::try_from) {
+            if state.service(report.service).and_then(|it| it.counted_since())
                 != Some(report.counted_since)
             {
                 continue;
@@ -74,9 +61,7 @@ impl Loads {
 
     pub(crate) fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
         let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
-        sums.drain()
-            .map(|((node, _), report)| (node, report))
-            .collect()
+        sums.drain().map(|((node, _), report)| (node, report)).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, TaskLoad>> {
@@ -128,10 +113,7 @@ mod tests {
         let labels = [(AUTOSCALE.to_owned(), autoscale.to_owned())].into();
         let service = Service::new(
             ServiceId::from_number(9),
-            ServiceSpec {
-                labels,
-                ..ServiceSpec::default()
-            },
+            ServiceSpec { labels, ..ServiceSpec::default() },
         );
         let mut actions = vec![Action::Create(service.clone().into())];
         for number in [1, 2] {
@@ -140,9 +122,7 @@ mod tests {
             actions.push(Action::Create(task.into()));
         }
         let (mut state, now) = (State::default(), Timestamp(1));
-        state
-            .apply(Version { index: 1 }, &Transaction { now, actions })
-            .unwrap();
+        state.apply(Version { index: 1 }, &Transaction { now, actions }).unwrap();
         state
     }
 
@@ -157,10 +137,7 @@ mod tests {
 
         let nano_cpus = tasks.map(|task| (task.to_string(), 7)).into();
         loads.add(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
-        assert_eq!(
-            loads.take().iter().map(|it| it.task).collect::<Vec<_>>(),
-            [tasks[0]]
-        );
+        assert_eq!(loads.take().iter().map(|it| it.task).collect::<Vec<_>>(), [tasks[0]]);
         let request = measured.update(&state(""), node, Some(&dirty));
         assert_eq!(request, Some(wire::MeasureTasks::default()));
     }

@@ -73,16 +73,10 @@ async fn attach_all(
             Err(problem) => (vec![], problem),
         };
         let id = container.id;
-        let container = ContainerAttachments {
-            id,
-            attachments,
-            problem,
-        };
+        let container = ContainerAttachments { id, attachments, problem };
         attached.push((&container).into());
     }
-    Ok(wire::ContainersAttached {
-        containers: attached,
-    })
+    Ok(wire::ContainersAttached { containers: attached })
 }
 
 /// Removes the tasks of containers that have ended or left their networks.
@@ -99,10 +93,7 @@ pub(crate) async fn remove_others(
         let Some(task) = ended.next() else {
             return Ok(());
         };
-        let remove = Action::Remove {
-            id: ObjectId::Task(task.id),
-            version: None,
-        };
+        let remove = Action::Remove { id: ObjectId::Task(task.id), version: None };
         match leadership.proposer.propose(vec![remove]).await {
             // Otherwise it was removed at the same time.
             Ok(_) | Err(ProposeError::Refused(_)) => {}
@@ -180,11 +171,7 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
     match stored {
         Some(task) if task.service_name == container.name => {}
         Some(task) => actions.push(Action::Update(
-            Task {
-                service_name: container.name.clone(),
-                ..Task::clone(task)
-            }
-            .into(),
+            Task { service_name: container.name.clone(), ..Task::clone(task) }.into(),
         )),
         None => {
             actions.extend(raise_level(state)?);
@@ -202,14 +189,8 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
         }
     }
     let others = before.iter().filter(|one| !kept.contains(one));
-    actions.extend(others.map(|one| Action::TaskDisconnect {
-        task: id,
-        network: one.network,
-    }));
-    actions.extend(new.into_iter().map(|attachment| Action::TaskConnect {
-        task: id,
-        attachment,
-    }));
+    actions.extend(others.map(|one| Action::TaskDisconnect { task: id, network: one.network }));
+    actions.extend(new.into_iter().map(|attachment| Action::TaskConnect { task: id, attachment }));
     Ok(match actions.is_empty() {
         true => Plan::Attached(kept),
         false => Plan::Change(actions),
@@ -256,9 +237,8 @@ fn find<'a>(state: &'a State, key: &str) -> Result<&'a Network, String> {
     if let Some(network) = exact.or_else(|| state.network_by_name(key)) {
         return Ok(network);
     }
-    let mut starting = state
-        .networks()
-        .filter(|network| !key.is_empty() && network.id.as_str().starts_with(key));
+    let mut starting =
+        state.networks().filter(|network| !key.is_empty() && network.id.as_str().starts_with(key));
     match (starting.next(), starting.next()) {
         (Some(network), None) => Ok(network),
         _ => Err(format!("network {key} not found")),
@@ -280,10 +260,7 @@ fn raise_level(state: &State) -> Result<Option<Action>, String> {
             manager.hostname()
         ));
     }
-    let raised = Cluster {
-        feature_level: LOCAL_CONTAINER_LEVEL,
-        ..Cluster::clone(cluster)
-    };
+    let raised = Cluster { feature_level: LOCAL_CONTAINER_LEVEL, ..Cluster::clone(cluster) };
     Ok(Some(Action::Update(raised.into())))
 }
 
@@ -301,10 +278,7 @@ fn task(node: NodeId, container: &ConnectedContainer) -> Task {
         routes: vec![],
         listen_timeout: None,
         job_iteration: None,
-        status: TaskStatus {
-            state: TaskState::Running,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Running, ..TaskStatus::default() },
         desired_state: TaskState::Running,
         attachments: vec![],
         host_ports: vec![],

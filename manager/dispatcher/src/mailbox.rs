@@ -140,8 +140,6 @@ impl Mailbox {
     pub(crate) async fn ended(&self) -> tonic::Status {
         self.token.cancelled().await;
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        ended
-            .clone()
-            .unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
+        ended.clone().unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
     }
 }

@@ -46,10 +46,7 @@ pub(crate) struct CheckResult {
 
 impl CheckResult {
     pub(crate) fn problem(why: &str) -> Self {
-        Self {
-            problem: why.to_owned(),
-            ..Self::default()
-        }
+        Self { problem: why.to_owned(), ..Self::default() }
     }
 
     pub(crate) fn of(self, node: NodeId, hostname: String) -> NodeCheck {
@@ -81,11 +78,7 @@ enum Stage {
     /// Some records differ: the second audit follows at this time.
     Audited { again_at: Instant, first: Stale },
     /// The check was sent for `waiting[..callers]`.
-    Sent {
-        id: u64,
-        callers: usize,
-        verdict: CheckResult,
-    },
+    Sent { id: u64, callers: usize, verdict: CheckResult },
 }
 
 /// Next step of a check.
@@ -122,10 +115,7 @@ impl Checks {
             Stage::Idle if found.is_empty() => self.start_check(Stale::default(), sent),
             Stage::Idle => {
                 let again_at = Instant::now() + SECOND_LOOK;
-                self.stage = Stage::Audited {
-                    again_at,
-                    first: found,
-                };
+                self.stage = Stage::Audited { again_at, first: found };
                 Next::Wait
             }
             Stage::Audited { first, .. } => {
@@ -167,11 +157,7 @@ impl Checks {
     /// Handles the node's response. Returns whether its records match.
     pub(crate) fn response(&mut self, response: wire::NetworksChecked, now: Timestamp) -> bool {
         let (callers, mut verdict) = match std::mem::take(&mut self.stage) {
-            Stage::Sent {
-                id,
-                callers,
-                verdict,
-            } if id == response.id => (callers, verdict),
+            Stage::Sent { id, callers, verdict } if id == response.id => (callers, verdict),
             // An unexpected response.
             other => {
                 self.stage = other;
@@ -210,18 +196,12 @@ impl Checks {
 fn offset_ms(node: Timestamp, now: Timestamp) -> i64 {
     let ms =
         |late: Timestamp, early| i64::try_from(late.since(early).as_millis()).unwrap_or(i64::MAX);
-    if node < now {
-        -ms(now, node)
-    } else {
-        ms(node, now)
-    }
+    if node < now { -ms(now, node) } else { ms(node, now) }
 }
 
 /// The nodes between which connections are checked.
 pub(crate) fn host_check(state: &State) -> HostCheckOrder {
-    let nodes = state
-        .nodes()
-        .filter(|node| node.status.state != NodeState::Down);
+    let nodes = state.nodes().filter(|node| node.status.state != NodeState::Down);
     let checked = |node: &Arc<Node>| {
         let description = node.description.as_ref();
         let manager = node.manager_status.as_ref();
@@ -233,8 +213,8 @@ pub(crate) fn host_check(state: &State) -> HostCheckOrder {
     };
     HostCheckOrder {
         nodes: nodes.map(checked).collect(),
-        data_path_port: state.cluster().map_or(DATA_PATH_PORT_DEFAULT, |cluster| {
-            cluster.spec.network.data_path_port
-        }),
+        data_path_port: state
+            .cluster()
+            .map_or(DATA_PATH_PORT_DEFAULT, |cluster| cluster.spec.network.data_path_port),
     }
 }

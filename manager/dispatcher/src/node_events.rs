@@ -16,13 +16,7 @@ const EVENT_BYTES_MAX: usize = 8 << 10;
 /// Time between two events of a node on average, so that a single one cannot fill the Raft log.
 const INTERVAL: Duration = Duration::from_micros(500);
 /// Attributes that remain without labels. Readers only see the containers that have a task.
-const NAMES: [&str; 5] = [
-    "name",
-    "image",
-    "user",
-    "exitCode",
-    "com.docker.swarm.task.id",
-];
+const NAMES: [&str; 5] = ["name", "image", "user", "exitCode", "com.docker.swarm.task.id"];
 
 /// Events that are being stored.
 pub(crate) struct PendingEvents {
@@ -118,10 +112,7 @@ mod tests {
         assert_eq!(start.attribute("node.name"), "n3");
         let labels = event(EventKind::Container).with("label", "x".repeat(EVENT_BYTES_MAX));
         let labels = changed(labels).unwrap();
-        assert_eq!(
-            (labels.attribute("name"), labels.attribute("label")),
-            ("web", "")
-        );
+        assert_eq!((labels.attribute("name"), labels.attribute("label")), ("web", ""));
         let name = event(EventKind::Container).with("name", "x".repeat(EVENT_BYTES_MAX));
         assert_eq!(changed(name), None);
     }

@@ -19,26 +19,18 @@ pub(crate) struct Orphans {
 impl Orphans {
     /// Returns the tasks that are orphaned now.
     pub(crate) fn plan(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
-        let is_down = |id: &NodeId| {
-            state
-                .node(*id)
-                .is_some_and(|node| node.status.state == NodeState::Down)
-        };
+        let is_down =
+            |id: &NodeId| state.node(*id).is_some_and(|node| node.status.state == NodeState::Down);
         self.down_since.retain(|id, _| is_down(id));
         let mut actions = vec![];
         for node in state.nodes().filter(|node| is_down(&node.id)) {
             // Later changes of the node object must not restart its time. A new leader may start
             // later, which only extends the time.
-            let since = *self
-                .down_since
-                .entry(node.id)
-                .or_insert(node.meta.updated_at);
+            let since = *self.down_since.entry(node.id).or_insert(node.meta.updated_at);
             if now.since(since) < ORPHANED_AFTER {
                 continue;
             }
-            let held = state
-                .tasks_on_node(node.id)
-                .filter(|task| task.holds_resources());
+            let held = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
             actions.extend(held.map(|task| Action::TaskStatus {
                 task: task.id,
                 status: TaskStatus {
@@ -84,20 +76,12 @@ mod tests {
         // Setting a label does not extend the time.
         let mut labeled = types::Node::clone(state.node(NodeId::from_number(1)).unwrap());
         labeled.spec.labels.insert("a".to_owned(), "b".to_owned());
-        apply(
-            &mut state,
-            2,
-            hours(23),
-            vec![Action::Update(labeled.into())],
-        );
+        apply(&mut state, 2, hours(23), vec![Action::Update(labeled.into())]);
         let actions = orphans.plan(&state, hours(24));
         let [Action::TaskStatus { task, status }] = actions.as_slice() else {
             panic!("expected one orphaned task, got {actions:?}");
         };
-        assert_eq!(
-            (*task, status.state),
-            (TaskId::from_number(1), TaskState::Orphaned)
-        );
+        assert_eq!((*task, status.state), (TaskId::from_number(1), TaskState::Orphaned));
         apply(&mut state, 3, hours(24), actions.clone());
         assert!(orphans.plan(&state, hours(25)).is_empty(), "once");
     }

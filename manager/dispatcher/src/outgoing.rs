@@ -76,8 +76,7 @@ impl Encoder for SessionCodec {
         encode_key(ASSIGNMENTS, WireType::LengthDelimited, buffer);
         encode_varint(bytes as u64, buffer);
         parts.for_each(|part| buffer.put_slice(part));
-        set.encode(buffer)
-            .map_err(|error| Status::internal(error.to_string()))
+        set.encode(buffer).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -119,9 +118,8 @@ mod tests {
 
     #[tokio::test]
     async fn encoded_changes_arrive_in_their_set_before_the_others() {
-        let changes: Vec<EncodedChange> = (0..100)
-            .map(|it| Change::RemovePeer(it.to_string()).into())
-            .collect();
+        let changes: Vec<EncodedChange> =
+            (0..100).map(|it| Change::RemovePeer(it.to_string()).into()).collect();
         let set = |changes: &[EncodedChange]| {
             Message::Assignments(wire::Assignments {
                 kind: wire::assignments::Kind::Incremental.into(),

@@ -29,21 +29,16 @@ impl SentRouteKeys {
         node: NodeId,
         seal_key: Option<&SealKey>,
     ) -> Vec<wire::RouteKeys> {
-        let Some((cluster, seal_key)) = state
-            .cluster()
-            .filter(|it| it.feature_level >= ROUTE_LEVEL)
-            .zip(seal_key)
+        let Some((cluster, seal_key)) =
+            state.cluster().filter(|it| it.feature_level >= ROUTE_LEVEL).zip(seal_key)
         else {
             return vec![];
         };
         let has_proxy = state.node(node).is_some_and(|node| cluster.has_proxy(node));
         let routes = state.routes().take_while(|_| has_proxy);
-        let chains: BTreeMap<_, _> = routes
-            .filter_map(|(route, _)| Some((&route.host, state.chain(route)?)))
-            .collect();
-        let removed = self
-            .hosts
-            .extract_if(.., |host, _| !chains.contains_key(host));
+        let chains: BTreeMap<_, _> =
+            routes.filter_map(|(route, _)| Some((&route.host, state.chain(route)?))).collect();
+        let removed = self.hosts.extract_if(.., |host, _| !chains.contains_key(host));
         let mut changes: Vec<_> = removed.map(|(host, _)| (host, vec![])).collect();
         for (host, chain) in chains {
             let source = (chain.version, chain.context);
@@ -64,19 +59,12 @@ impl SentRouteKeys {
             return vec![];
         }
         self.thumbprint = Some(thumbprint.clone());
-        let parts = changes
-            .chunks(HOSTS_PER_MESSAGE)
-            .map(|part| wire::RouteKeys {
-                certificates: part.iter().cloned().collect(),
-                has_more: true,
-                ..Default::default()
-            });
-        parts
-            .chain([wire::RouteKeys {
-                thumbprint,
-                ..Default::default()
-            }])
-            .collect()
+        let parts = changes.chunks(HOSTS_PER_MESSAGE).map(|part| wire::RouteKeys {
+            certificates: part.iter().cloned().collect(),
+            has_more: true,
+            ..Default::default()
+        });
+        parts.chain([wire::RouteKeys { thumbprint, ..Default::default() }]).collect()
     }
 }
 

@@ -127,17 +127,11 @@ async fn run(program: &PathBuf, request: &Request) -> Result<Plain, String> {
     let ((), length) = tokio::join!(write_request, read_response);
     let length = length?;
     if length > RESPONSE_BYTES_MAX {
-        return Err(format!(
-            "its response is longer than {RESPONSE_BYTES_MAX} bytes"
-        ));
+        return Err(format!("its response is longer than {RESPONSE_BYTES_MAX} bytes"));
     }
     response.truncate(length);
     let status = child.wait().await.map_err(|error| error.to_string())?;
-    if status.success() {
-        Ok(response)
-    } else {
-        Err(format!("it failed with {status}"))
-    }
+    if status.success() { Ok(response) } else { Err(format!("it failed with {status}")) }
 }
 
 fn read(response: &[u8]) -> Result<Plain, String> {
@@ -172,10 +166,7 @@ mod tests {
         let secret = Secret {
             id: types::SecretId::from_number(1),
             meta: types::Meta::default(),
-            spec: types::SecretSpec {
-                name: "db".into(),
-                ..types::SecretSpec::default()
-            },
+            spec: types::SecretSpec { name: "db".into(), ..types::SecretSpec::default() },
             versions: vec![],
         };
         let task = crate::tests::fixture::task(1, 1, types::TaskState::Assigned);
@@ -215,9 +206,6 @@ mod tests {
             assert!(!error.contains("hunter2"), "{error}");
         }
         let none = call(&SecretDrivers::new(), "vault", &request()).await;
-        assert!(
-            none.unwrap_err()
-                .contains("is not configured on this manager")
-        );
+        assert!(none.unwrap_err().contains("is not configured on this manager"));
     }
 }

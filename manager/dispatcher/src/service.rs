@@ -62,23 +62,14 @@ impl Dispatcher {
         if let Err(status) =
             note_ready(&leadership, node, (addr, &own), description, &registered).await
         {
-            leadership
-                .liveness()
-                .broken(node, key, Instant::now(), leadership.limits());
+            leadership.liveness().broken(node, key, Instant::now(), leadership.limits());
             leadership.expiry_changed.notify_one();
             return Err(status);
         }
         tracing::info!(%node, resumed = registered.is_resumed, "node registered");
         let (outgoing, stream) = mpsc::channel(OUTGOING_MAX);
-        let session = Session::new(
-            leadership.clone(),
-            node,
-            key,
-            mailbox,
-            outgoing,
-            seal_key,
-            peer.role,
-        );
+        let session =
+            Session::new(leadership.clone(), node, key, mailbox, outgoing, seal_key, peer.role);
         leadership.sessions.spawn(session.run(incoming));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -109,9 +100,7 @@ impl Rpc for Dispatcher {
         let request = request.map_err(|error| invalid(error.to_string()))?;
         let permitted = self.permit(manager, node, &request);
         let permission_id = permitted.ok_or_else(|| self.not_leader())??;
-        Ok(Response::new(wire::PermitContainerResponse {
-            permission_id,
-        }))
+        Ok(Response::new(wire::PermitContainerResponse { permission_id }))
     }
 }
 
@@ -131,15 +120,9 @@ async fn registration(
             let own = own_addresses.iter().filter_map(|it| it.parse().ok());
             let description = description_of(description.unwrap_or_default())?;
             // An agent without a key receives no secrets.
-            Ok((
-                description,
-                SealKey::try_from(&seal_key[..]).ok(),
-                own.collect(),
-            ))
+            Ok((description, SealKey::try_from(&seal_key[..]).ok(), own.collect()))
         }
-        Some(_) | None => Err(Status::invalid_argument(
-            "the first message must be a registration",
-        )),
+        Some(_) | None => Err(Status::invalid_argument("the first message must be a registration")),
     }
 }
 
@@ -193,10 +176,7 @@ async fn note_ready(
     let mut actions = vec![];
     if !description.missing_volumes.is_empty() {
         tracing::warn!(%node, volumes = ?description.missing_volumes, "a node has returned without volumes");
-        let returned = Node {
-            description: Some(description.clone()),
-            ..Node::clone(stored)
-        };
+        let returned = Node { description: Some(description.clone()), ..Node::clone(stored) };
         actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
     }
     let addr = address(stored, seen).map(|addr| {
@@ -209,16 +189,8 @@ async fn note_ready(
         && stored.status.state == NodeState::Ready
         && stored.status.addr == addr
         && stored.description.as_ref() == Some(&description);
-    let status = NodeStatus {
-        state: NodeState::Ready,
-        addr,
-        ..NodeStatus::default()
-    };
-    let action = Action::NodeStatus {
-        node,
-        status,
-        description: Some(description),
-    };
+    let status = NodeStatus { state: NodeState::Ready, addr, ..NodeStatus::default() };
+    let action = Action::NodeStatus { node, status, description: Some(description) };
     actions.extend((!is_noted).then_some(action));
     leadership.writer.commit(actions).await.map_err(unwritten)
 }

@@ -139,21 +139,15 @@ impl Session {
                     // After an error, they are removed with the node.
                     drop(remove_others(&self.leadership, self.node, &[]).await);
                 }
-                self.leadership
-                    .liveness()
-                    .disconnected(self.node, self.key, now, limits, leaving);
+                self.leadership.liveness().disconnected(self.node, self.key, now, limits, leaving);
             }
             End::Gone => {
                 tracing::info!(node = %self.node, "connection to node lost");
-                self.leadership
-                    .liveness()
-                    .broken(self.node, self.key, now, limits);
+                self.leadership.liveness().broken(self.node, self.key, now, limits);
             }
             End::Closed(status) => {
                 tracing::info!(node = %self.node, reason = status.message(), "session ended");
-                self.leadership
-                    .liveness()
-                    .broken(self.node, self.key, now, limits);
+                self.leadership.liveness().broken(self.node, self.key, now, limits);
                 // An agent that does not read notices the end of the stream.
                 drop(self.outgoing.try_send(Err(status)));
             }
@@ -161,9 +155,7 @@ impl Session {
         if may_return && self.leadership.liveness().session(self.node).is_none() {
             self.leadership.absences.begin(self.node, now);
         }
-        self.leadership
-            .failure_detector()
-            .forget(self.node, self.key);
+        self.leadership.failure_detector().forget(self.node, self.key);
         { self.leadership.audiences() }.set(self.key, &self.mailbox, BTreeSet::new());
         self.leadership.expiry_changed.notify_one();
     }
@@ -203,13 +195,8 @@ impl Session {
                 cluster.map_or(0, |cluster| cluster.access.recovered_at.0)
             },
         };
-        self.send(manager_message::Message::Started(started))
-            .await?;
-        self.send_changes(Dirty {
-            all: true,
-            ..Dirty::default()
-        })
-        .await
+        self.send(manager_message::Message::Started(started)).await?;
+        self.send_changes(Dirty { all: true, ..Dirty::default() }).await
     }
 
     /// Continues a network check.
@@ -231,8 +218,7 @@ impl Session {
             Next::SendCheck { id, with_host } => {
                 let host = with_host.then(|| (&network_check::host_check(&state)).into());
                 let order = wire::CheckNetworks { id, host };
-                self.send(manager_message::Message::CheckNetworks(order))
-                    .await
+                self.send(manager_message::Message::CheckNetworks(order)).await
             }
             Next::Wait | Next::SendMissed(_) => Ok(()),
         }
@@ -243,11 +229,7 @@ impl Session {
             return Ok(());
         }
         tracing::error!(node = %self.node, "node network records do not match, resending all records");
-        self.send_changes(Dirty {
-            all: true,
-            ..Dirty::default()
-        })
-        .await
+        self.send_changes(Dirty { all: true, ..Dirty::default() }).await
     }
 
     /// Sends everything that has changed. Reads the current state, so one message includes all
@@ -258,16 +240,11 @@ impl Session {
             self.send(manager_message::Message::Probe(call)).await?;
         }
         for (node, image_digest) in dirty.image_readers {
-            let permission = wire::ImagePermission {
-                node_id: node.to_string(),
-                image_digest,
-            };
-            self.send(manager_message::Message::ImagePermission(permission))
-                .await?;
+            let permission = wire::ImagePermission { node_id: node.to_string(), image_digest };
+            self.send(manager_message::Message::ImagePermission(permission)).await?;
         }
         for permission in dirty.permissions {
-            self.send(manager_message::Message::ContainerPermission(permission))
-                .await?;
+            self.send(manager_message::Message::ContainerPermission(permission)).await?;
         }
         if dirty.check {
             self.checks.wait_for(self.mailbox.take_checks());
@@ -275,17 +252,12 @@ impl Session {
         let state = self.leadership.store.state();
         let plan = self.leadership.copy_plan();
         if (dirty.node || dirty.all)
-            && let Some(notice) = self
-                .sent_notice
-                .update(&state, self.node, plan.of(self.node))
+            && let Some(notice) = self.sent_notice.update(&state, self.node, plan.of(self.node))
         {
             self.send(manager_message::Message::Node(notice)).await?;
         }
         if dirty.node || dirty.all {
-            for keys in self
-                .route_keys
-                .update(&state, self.node, self.contents.seal_key())
-            {
+            for keys in self.route_keys.update(&state, self.node, self.contents.seal_key()) {
                 self.send(manager_message::Message::RouteKeys(keys)).await?;
             }
         }
@@ -297,8 +269,7 @@ impl Session {
         } else {
             let tasks = self.hold_stops(&state, &dirty.tasks, dirty.released);
             let around = self.contents.incremental(&state, &tasks);
-            self.assignments
-                .incremental(&state, &tasks, around, !endpoints.is_empty())
+            self.assignments.incremental(&state, &tasks, around, !endpoints.is_empty())
         };
         if let Some(mut set) = set {
             set.traces = traces::record(&set, &state, self.leadership.system.now());
@@ -307,8 +278,7 @@ impl Session {
         }
         let changed = (!dirty.all).then_some(&dirty.tasks);
         if let Some(request) = self.measured.update(&state, self.node, changed) {
-            self.send(manager_message::Message::Measure(request))
-                .await?;
+            self.send(manager_message::Message::Measure(request)).await?;
         }
         self.confirmations.add(dirty.holds, Instant::now());
         self.request_confirmation().await
@@ -330,30 +300,19 @@ impl Session {
         }
         if !stopping.is_empty() {
             let absences = self.leadership.absences.clone();
-            self.stops
-                .hold(stopping, &self.leadership.audiences(), absences);
+            self.stops.hold(stopping, &self.leadership.audiences(), absences);
         }
         tasks
     }
 
     /// Returns the tasks whose stop a complete set omits for now.
     fn hold_recent_stops(&mut self, state: &State) -> Vec<Task> {
-        let (absences, now) = (
-            self.leadership.absences.clone(),
-            self.leadership.system.now(),
-        );
+        let (absences, now) = (self.leadership.absences.clone(), self.leadership.system.now());
         absences.end(self.node);
-        let tasks = state
-            .tasks_on_node(self.node)
-            .filter(|task| !task.is_local());
-        let held: Vec<Task> = tasks
-            .filter_map(|task| stops::before_recent_stop(task, &absences, now))
-            .collect();
-        self.stops.hold(
-            held.iter().collect(),
-            &self.leadership.audiences(),
-            absences,
-        );
+        let tasks = state.tasks_on_node(self.node).filter(|task| !task.is_local());
+        let held: Vec<Task> =
+            tasks.filter_map(|task| stops::before_recent_stop(task, &absences, now)).collect();
+        self.stops.hold(held.iter().collect(), &self.leadership.audiences(), absences);
         held
     }
 
@@ -362,8 +321,7 @@ impl Session {
             return Ok(());
         }
         let request = wire::ConfirmEndpoints {};
-        self.send(manager_message::Message::ConfirmEndpoints(request))
-            .await
+        self.send(manager_message::Message::ConfirmEndpoints(request)).await
     }
 
     /// Returns the changes of the endpoint table.
@@ -382,14 +340,11 @@ impl Session {
             if all {
                 return self.endpoints.complete(&state, self.node, on, shared);
             }
-            return self
-                .endpoints
-                .incremental(&state, self.node, on, dirty, shared);
+            return self.endpoints.incremental(&state, self.node, on, dirty, shared);
         }
         let on = self.endpoints.on().clone();
         let shared = &mut self.leadership.records();
-        self.endpoints
-            .incremental(before, self.node, on, dirty, shared)
+        self.endpoints.incremental(before, self.node, on, dirty, shared)
     }
 
     async fn handle_message(&mut self, message: wire::AgentMessage) -> Result<(), End> {
@@ -407,10 +362,7 @@ impl Session {
             Some(agent_message::Message::ImageRequest(request)) => {
                 let seal_key = self.contents.seal_key();
                 match self.leadership.image_source(self.node, &request, seal_key) {
-                    Some(source) => {
-                        self.send(manager_message::Message::ImageSource(source))
-                            .await
-                    }
+                    Some(source) => self.send(manager_message::Message::ImageSource(source)).await,
                     None => Ok(()),
                 }
             }
@@ -442,9 +394,7 @@ impl Session {
             }
             Some(agent_message::Message::Requests(reports)) => {
                 let state = self.leadership.store.state();
-                self.leadership
-                    .loads
-                    .add_requests(&state, self.node, reports);
+                self.leadership.loads.add_requests(&state, self.node, reports);
                 Ok(())
             }
             Some(agent_message::Message::Register(_)) => {
@@ -458,16 +408,12 @@ impl Session {
     async fn heartbeat(&mut self) -> Result<(), End> {
         let limits = self.leadership.limits();
         let is_current =
-            self.leadership
-                .liveness()
-                .heartbeat(self.node, self.key, Instant::now(), limits);
+            self.leadership.liveness().heartbeat(self.node, self.key, Instant::now(), limits);
         if !is_current {
             return Err(Status::invalid_argument("session invalid").into());
         }
         self.leadership.failure_detector().responded(self.node);
-        let ack = wire::HeartbeatAck {
-            heartbeat_period: nanos(limits.heartbeat_period),
-        };
+        let ack = wire::HeartbeatAck { heartbeat_period: nanos(limits.heartbeat_period) };
         self.send(manager_message::Message::Heartbeat(ack)).await
     }
 
@@ -482,9 +428,7 @@ impl Session {
             .map(|id| id.parse::<NodeId>())
             .collect::<Result<_, _>>()
             .map_err(|e| Status::invalid_argument(format!("invalid ID of a dead peer: {e}")))?;
-        self.leadership
-            .failure_detector()
-            .report(self.node, self.key, ids);
+        self.leadership.failure_detector().report(self.node, self.key, ids);
         self.leadership.expiry_changed.notify_one();
         Ok(())
     }
@@ -519,8 +463,7 @@ impl Session {
 
     async fn acknowledge(&mut self, ack: Result<u64, Status>) -> Result<(), End> {
         let sequence = ack?;
-        self.send(manager_message::Message::Ack(wire::StatusAck { sequence }))
-            .await
+        self.send(manager_message::Message::Ack(wire::StatusAck { sequence })).await
     }
 
     async fn acknowledge_events(&mut self, ack: Result<u64, Status>) -> Result<(), End> {
@@ -551,11 +494,8 @@ impl Session {
         );
         if node.description.as_ref() != Some(&description) {
             let status = node.status.clone();
-            let action = Action::NodeStatus {
-                node: self.node,
-                status,
-                description: Some(description),
-            };
+            let action =
+                Action::NodeStatus { node: self.node, status, description: Some(description) };
             // If this fails, leadership is being lost and the node registers elsewhere.
             drop(self.leadership.writer.write(vec![action]).await);
         }

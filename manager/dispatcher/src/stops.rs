@@ -44,10 +44,7 @@ pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestam
     if task.is_runnable() || now.since(task.meta.updated_at) >= CONFIRMATION_TIMEOUT {
         return None;
     }
-    let before = Task {
-        desired_state: TaskState::Running,
-        ..task.clone()
-    };
+    let before = Task { desired_state: TaskState::Running, ..task.clone() };
     (must_wait(&before, task) && absences.concern(&networks_of(task).collect())).then_some(before)
 }
 

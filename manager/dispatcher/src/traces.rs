@@ -16,13 +16,10 @@ pub(crate) fn record(
     if !trace::is_enabled() {
         return BTreeMap::new();
     }
-    let sent = set
-        .changes
-        .iter()
-        .filter_map(|change| match &change.change {
-            Some(Change::UpdateTask(task)) => state.task(task.id.parse().ok()?),
-            _ => None,
-        });
+    let sent = set.changes.iter().filter_map(|change| match &change.change {
+        Some(Change::UpdateTask(task)) => state.task(task.id.parse().ok()?),
+        _ => None,
+    });
     // The node has not accepted them yet.
     let new = sent.filter(|task| task.status.state == TaskState::Assigned);
     let traced = new.filter_map(|task: &std::sync::Arc<Task>| {

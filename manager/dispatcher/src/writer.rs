@@ -58,10 +58,7 @@ impl Writer {
     /// Queues actions and waits for their commit. Without actions, this still confirms that the
     /// store contains everything that was committed before the call.
     pub(crate) async fn commit(&self, actions: Vec<Action>) -> Result<(), ProposeError> {
-        self.write(actions)
-            .await
-            .await
-            .unwrap_or(Err(ProposeError::Shutdown))
+        self.write(actions).await.await.unwrap_or(Err(ProposeError::Shutdown))
     }
 }
 
@@ -118,10 +115,7 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
 
 fn room(action: &Action) -> usize {
     match action {
-        Action::NodeStatus {
-            description: Some(_),
-            ..
-        } => DESCRIPTION_ROOM,
+        Action::NodeStatus { description: Some(_), .. } => DESCRIPTION_ROOM,
         _ => 1,
     }
 }

@@ -41,10 +41,7 @@ fn abandoned(change: &Change) -> Vec<String> {
     else {
         return vec![];
     };
-    let given_up = old
-        .lost_volumes
-        .iter()
-        .filter(|lost| !new.lost_volumes.contains(lost));
+    let given_up = old.lost_volumes.iter().filter(|lost| !new.lost_volumes.contains(lost));
     let names = given_up.map(|lost| format!("{}:{}", lost.hostname, lost.name));
     names.take(FIELDS_MAX).collect()
 }
@@ -56,12 +53,8 @@ fn moved(change: &Change) -> Vec<String> {
         return vec![];
     };
     let started = new.volume_moves.iter().skip(old.volume_moves.len());
-    let names = started.flat_map(|moving| {
-        moving
-            .volumes
-            .iter()
-            .map(move |name| format!("{name}:{}", moving.to))
-    });
+    let names = started
+        .flat_map(|moving| moving.volumes.iter().map(move |name| format!("{name}:{}", moving.to)));
     names.take(FIELDS_MAX).collect()
 }
 
@@ -119,12 +112,7 @@ fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<String>) {
         };
         let value = |object: &serde_json::Map<String, Value>| object.get(name).cloned();
         let (old, new) = (value(old), value(new));
-        compare(
-            &path,
-            &old.unwrap_or_default(),
-            &new.unwrap_or_default(),
-            fields,
-        );
+        compare(&path, &old.unwrap_or_default(), &new.unwrap_or_default(), fields);
     }
 }
 
@@ -143,10 +131,7 @@ mod tests {
         new.spec.name = "web".to_owned();
         let task = Arc::make_mut(&mut new.spec.task);
         task.container.env = vec!["PASSWORD=hunter2".to_owned()];
-        let change = Change {
-            old: Some(old.into()),
-            new: Some(new.into()),
-        };
+        let change = Change { old: Some(old.into()), new: Some(new.into()) };
         let author = Author {
             user: "client ci".to_owned(),
             origin: "192.0.2.1:5".to_owned(),

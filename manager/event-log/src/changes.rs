@@ -64,9 +64,7 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
     ];
     let (before, after) = (release_attributes(old), release_attributes(new));
     let is_visible = old.spec != new.spec || changes[0].1 != changes[0].2 || before != after;
-    let event = after
-        .into_iter()
-        .fold(event, |event, (name, value)| event.with(name, value));
+    let event = after.into_iter().fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
 }
 
@@ -84,11 +82,7 @@ fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
         attributes.push(("autoscale.reason", scaling.reason.clone()));
         attributes.push(("autoscale.problem", scaling.problem.clone()));
     }
-    let slots = service
-        .rebalancing
-        .moves
-        .iter()
-        .map(|it| it.slot.to_string());
+    let slots = service.rebalancing.moves.iter().map(|it| it.slot.to_string());
     attributes.push(("rebalance.slots", slots.collect::<Vec<_>>().join(",")));
     attributes.push(("rebalance.error", service.rebalancing.error.clone()));
     attributes
@@ -117,11 +111,7 @@ fn certificate_update(
 
 fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
     let texts = |node: &Node| {
-        (
-            node.spec.availability.to_string(),
-            node.role.to_string(),
-            node.status.state.to_string(),
-        )
+        (node.spec.availability.to_string(), node.role.to_string(), node.status.state.to_string())
     };
     let (before, after) = (texts(old), texts(new));
     let is_visible = old.spec != new.spec || before != after;
@@ -146,19 +136,10 @@ fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Ev
         node: new.node_id,
         ..with_changes(event, [("state", before.to_string(), after.to_string())])
             .with("service", &new.service_name)
-            .with(
-                "node.name",
-                node.map(|node| node.hostname()).unwrap_or_default(),
-            )
-            .with(
-                "trial.side",
-                trial.map_or("", |it| it.side(new.spec_version).as_str()),
-            )
+            .with("node.name", node.map(|node| node.hostname()).unwrap_or_default())
+            .with("trial.side", trial.map_or("", |it| it.side(new.spec_version).as_str()))
             .with("error", &new.status.err)
-            .with(
-                "exitCode",
-                exit_code.map(|code| code.to_string()).unwrap_or_default(),
-            )
+            .with("exitCode", exit_code.map(|code| code.to_string()).unwrap_or_default())
     })
 }
 
@@ -166,9 +147,7 @@ fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Ev
 fn with_changes<const N: usize>(event: Event, changes: [(&str, String, String); N]) -> Event {
     let changes = changes.into_iter().filter(|(_, old, new)| old != new);
     changes.fold(event, |event, (name, old, new)| {
-        event
-            .with(&format!("{name}.old"), old)
-            .with(&format!("{name}.new"), new)
+        event.with(&format!("{name}.old"), old).with(&format!("{name}.new"), new)
     })
 }
 
@@ -189,10 +168,7 @@ mod tests {
     use super::*;
 
     fn change(old: impl Into<Object>, new: impl Into<Object>) -> Change {
-        Change {
-            old: Some(old.into()),
-            new: Some(new.into()),
-        }
+        Change { old: Some(old.into()), new: Some(new.into()) }
     }
 
     fn described(change: &Change) -> String {
@@ -215,16 +191,10 @@ mod tests {
         let old = service(spec(1, "nginx:1"));
         let mut moved = old.clone();
         moved.endpoint.virtual_ips.clear();
-        assert_eq!(
-            described(&change(old.clone(), moved)),
-            "",
-            "internal changes are hidden"
-        );
+        assert_eq!(described(&change(old.clone(), moved)), "", "internal changes are hidden");
         let mut new = service(spec(3, "nginx:2"));
-        new.update_status = Some(UpdateStatus {
-            state: UpdateState::RollbackStarted,
-            ..UpdateStatus::default()
-        });
+        new.update_status =
+            Some(UpdateStatus { state: UpdateState::RollbackStarted, ..UpdateStatus::default() });
         let id = old.id;
         assert_eq!(
             described(&change(old, new)),
@@ -248,9 +218,6 @@ mod tests {
         assert_eq!(described(TaskState::Running, TaskState::Running, ""), "");
         let failed = described(TaskState::Running, TaskState::Failed, "exit (1)");
         assert!(failed.contains("error=\"exit (1)\""), "{failed}");
-        assert!(
-            failed.contains("state.new=\"failed\" state.old=\"running\""),
-            "{failed}"
-        );
+        assert!(failed.contains("state.new=\"failed\" state.old=\"running\""), "{failed}");
     }
 }

@@ -58,16 +58,8 @@ impl DiskOptions {
     #[must_use]
     pub fn new(dir: PathBuf, keys: Vec<Zeroizing<[u8; 32]>>) -> Self {
         const DAY: Duration = Duration::from_secs(24 * 3600);
-        let limit = |days| Limit {
-            bytes: 64 << 20,
-            age: DAY * days,
-        };
-        Self {
-            dir,
-            keys,
-            events: limit(7),
-            audit: limit(365),
-        }
+        let limit = |days| Limit { bytes: 64 << 20, age: DAY * days };
+        Self { dir, keys, events: limit(7), audit: limit(365) }
     }
 }
 
@@ -104,16 +96,8 @@ impl Files {
         for series in &mut series {
             written = written.max(last_index(series, &keys).map_err(failed_to("repair", &dir))?);
         }
-        let state = State {
-            keys,
-            series,
-            written,
-            unwritten: Unwritten::default(),
-        };
-        Ok(Self {
-            dir,
-            state: Mutex::new(state),
-        })
+        let state = State { keys, series, written, unwritten: Unwritten::default() };
+        Ok(Self { dir, state: Mutex::new(state) })
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -132,14 +116,9 @@ impl Files {
         let notes = batch.events.first().filter(|_| batch.missed > 0);
         let notes = notes.map(|first| missed_before(first.index, first.time, TOO_SLOW));
         let notes = notes.into_iter().flatten().map(recorded);
-        state.written = batch
-            .events
-            .last()
-            .map_or(after, |last| last.index.max(after));
+        state.written = batch.events.last().map_or(after, |last| last.index.max(after));
         let events = notes.chain(batch.events);
-        state
-            .unwritten
-            .extend(events.filter(|event| event.index > after));
+        state.unwritten.extend(events.filter(|event| event.index > after));
     }
 
     /// Writes the appended events. Blocks. After an error, the next call continues with the same ones.
@@ -244,10 +223,7 @@ impl State {
             return Ok(());
         };
         let events = events.map(|event| event.encoded(encode_event).to_vec());
-        let message = WatchResponse {
-            missed: 0,
-            events: events.collect(),
-        };
+        let message = WatchResponse { missed: 0, events: events.collect() };
         let block = sealed(&self.keys, message.encode_to_vec())?;
         self.series[series].append(first, &block)
     }
@@ -262,9 +238,7 @@ fn last_index(series: &mut Series, keys: &[StoreKey]) -> io::Result<EventIndex> 
             Ok(None) => series.remove_last()?,
             Err(_) => {
                 // A file that cannot be read still proves that there was an event.
-                let first = path
-                    .to_str()
-                    .and_then(|path| path.rsplit_once('-')?.1.parse().ok());
+                let first = path.to_str().and_then(|path| path.rsplit_once('-')?.1.parse().ok());
                 return Ok(first.unwrap_or_default());
             }
         }

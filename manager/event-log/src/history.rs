@@ -23,11 +23,7 @@ pub(crate) fn read(
 ) -> impl Stream<Item = Batch> + Send + 'static {
     let rest = {
         let (journal, query) = (journal.clone(), query.clone());
-        move |after| {
-            journal
-                .follow_after(after)
-                .map(|it| it.matching(query.clone(), now))
-        }
+        move |after| journal.follow_after(after).map(|it| it.matching(query.clone(), now))
     };
     let history = futures::stream::unfold(Some(after), move |after| {
         let (files, rest, query) = (Arc::clone(&files), rest.clone(), query.clone());

@@ -126,9 +126,7 @@ impl EventLog {
     /// some.
     pub fn watch(&self, query: EventQuery, now: Timestamp) -> Result<EventStream, Deleted> {
         let events = self.read(query, now)?;
-        Ok(events
-            .take_until(self.end.clone().cancelled_owned())
-            .boxed())
+        Ok(events.take_until(self.end.clone().cancelled_owned()).boxed())
     }
 
     fn read(&self, query: EventQuery, now: Timestamp) -> Result<EventStream, Deleted> {
@@ -191,8 +189,6 @@ async fn write(files: Arc<Files>, mut follower: Follower, stopping: Cancellation
         if is_last {
             return;
         }
-        stopping
-            .run_until_cancelled(tokio::time::sleep(WRITE_PAUSE))
-            .await;
+        stopping.run_until_cancelled(tokio::time::sleep(WRITE_PAUSE)).await;
     }
 }

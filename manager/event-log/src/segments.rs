@@ -47,14 +47,7 @@ impl Series {
                 segments.insert(number, Segment { first, bytes });
             }
         }
-        Ok(Self {
-            name,
-            dir: dir.to_owned(),
-            limit,
-            segments,
-            current: None,
-            is_dirty: false,
-        })
+        Ok(Self { name, dir: dir.to_owned(), limit, segments, current: None, is_dirty: false })
     }
 
     fn path(&self, number: u64, first: EventIndex) -> PathBuf {
@@ -63,9 +56,7 @@ impl Series {
 
     pub(crate) fn paths(&self) -> Vec<PathBuf> {
         let segments = self.segments.iter();
-        segments
-            .map(|(number, segment)| self.path(*number, segment.first))
-            .collect()
+        segments.map(|(number, segment)| self.path(*number, segment.first)).collect()
     }
 
     /// The file that contains the next event after this one, and the last index that it can contain, unless

@@ -30,10 +30,7 @@ fn record(log: &EventLog, entries: std::ops::Range<u64>) {
             now: NOW,
             state: &State::default(),
             changes: &[],
-            record: EventRecord {
-                events: events.to_vec(),
-                ..EventRecord::default()
-            },
+            record: EventRecord { events: events.to_vec(), ..EventRecord::default() },
         });
     }
 }
@@ -68,11 +65,7 @@ async fn read(log: &EventLog, after: &str, with_audit: bool) -> (Vec<EventIndex>
 }
 
 fn indexes(entries: std::ops::Range<u64>, numbers: std::ops::Range<u32>) -> Vec<EventIndex> {
-    let numbers = |entry| {
-        numbers
-            .clone()
-            .map(move |number| EventIndex { entry, number })
-    };
+    let numbers = |entry| numbers.clone().map(move |number| EventIndex { entry, number });
     entries.flat_map(numbers).collect()
 }
 
@@ -100,10 +93,7 @@ async fn events_survive_restarts_and_key_rotations() {
         assert!(!content.windows(5).any(|text| text == b"image"), "readable");
     }
     let wrong = EventLog::open(options(dir.path(), &[1])).unwrap();
-    assert!(
-        read(&wrong, "0.0", true).await.1 > 0,
-        "the reader learns that events are missing"
-    );
+    assert!(read(&wrong, "0.0", true).await.1 > 0, "the reader learns that events are missing");
 }
 
 #[tokio::test]
@@ -159,10 +149,7 @@ async fn zeros_of_a_power_loss_only_end_a_file() {
 async fn old_events_are_deleted_but_not_the_audit_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), &[1]);
-    options.events = Limit {
-        bytes: 8 << 10,
-        age: Duration::from_secs(3600),
-    };
+    options.events = Limit { bytes: 8 << 10, age: Duration::from_secs(3600) };
     for entry in 1..200 {
         let log = EventLog::open(options.clone()).unwrap();
         record(&log, entry..entry + 1);
@@ -170,15 +157,9 @@ async fn old_events_are_deleted_but_not_the_audit_log() {
     }
     let log = EventLog::open(options).unwrap();
     let after = Some("1.0".parse().unwrap());
-    let query = EventQuery {
-        after,
-        ..EventQuery::default()
-    };
+    let query = EventQuery { after, ..EventQuery::default() };
     let deleted = log.watch(query, NOW).err().unwrap().to_string();
-    assert!(
-        deleted.contains("after 1.0 were already deleted"),
-        "{deleted}"
-    );
+    assert!(deleted.contains("after 1.0 were already deleted"), "{deleted}");
     let query = EventQuery {
         since: Some(NOW),
         until: Some(NOW),
@@ -202,10 +183,7 @@ fn block(dir: &Path, name: &str) -> std::path::PathBuf {
 #[tokio::test]
 async fn failed_writes_are_repeated_also_after_a_restart() {
     let files = ["audit-00000000-1.1", "events-00000000-1.0"];
-    for (file, is_restarted) in files
-        .into_iter()
-        .flat_map(|file| [(file, false), (file, true)])
-    {
+    for (file, is_restarted) in files.into_iter().flat_map(|file| [(file, false), (file, true)]) {
         let dir = tempfile::tempdir().unwrap();
         let open = || EventLog::open(options(dir.path(), &[1])).unwrap();
         let mut log = open();
@@ -236,10 +214,7 @@ fn events_beyond_the_limit_of_a_failed_disk_are_counted() {
         let events = vec![Arc::new(Recorded::new(event))];
         files.append(Batch { missed: 0, events });
     }
-    let query = EventQuery {
-        with_audit: true,
-        ..EventQuery::default()
-    };
+    let query = EventQuery { with_audit: true, ..EventQuery::default() };
     let events = files.read(EventIndex::default(), &query).batch.events;
     let found: Vec<_> = events.iter().map(|event| event.index).collect();
     assert_eq!(found, indexes(1..6, 0..1));
@@ -286,15 +261,8 @@ fn repeated_events_of_nodes_are_recognized() {
         now: NOW,
         state: &State::default(),
         changes: &[],
-        record: EventRecord {
-            events: vec![event("9.1"), event("9.2")],
-            ..EventRecord::default()
-        },
+        record: EventRecord { events: vec![event("9.1"), event("9.2")], ..EventRecord::default() },
     });
     assert_eq!(new(&["9.1", "9.2", "9.3"]), 1);
-    assert_eq!(
-        new(&["5.1"]),
-        1,
-        "the clock was set back before the daemon started again"
-    );
+    assert_eq!(new(&["5.1"]), 1, "the clock was set back before the daemon started again");
 }

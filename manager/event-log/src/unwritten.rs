@@ -42,10 +42,7 @@ impl Unwritten {
 
     fn count_lost(&mut self, first: &Event, count: usize) {
         let series = series_of(first);
-        let last = self
-            .events
-            .iter_mut()
-            .rfind(|event| series_of(event) == series);
+        let last = self.events.iter_mut().rfind(|event| series_of(event) == series);
         let mut note = missed(first.index, first.time, DISK_FAILED)[series].clone();
         match last.filter(|last| last.node.is_none() && last.attribute("cause") == DISK_FAILED) {
             Some(last) => {
@@ -56,9 +53,7 @@ impl Unwritten {
             None => {
                 let note = note.with("events", count);
                 self.bytes[series] += note.bytes();
-                let position = self
-                    .events
-                    .partition_point(|event| event.index < note.index);
+                let position = self.events.partition_point(|event| event.index < note.index);
                 self.events.insert(position, Arc::new(Recorded::new(note)));
             }
         }

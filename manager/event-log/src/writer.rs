@@ -76,10 +76,7 @@ async fn propose(proposer: &dyn Propose, events: Vec<Event>) -> Result<(), Propo
             bytes += event.bytes();
             events.push(event);
         }
-        let record = EventRecord {
-            events,
-            ..EventRecord::default()
-        };
+        let record = EventRecord { events, ..EventRecord::default() };
         proposer.propose_recorded(vec![], record).await?;
     }
     Ok(())

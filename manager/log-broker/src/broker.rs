@@ -43,11 +43,7 @@ impl LogBroker {
     /// Creates an inactive broker.
     #[must_use]
     pub fn new(options: Options) -> Self {
-        Self {
-            options: Arc::new(options),
-            hub: Arc::default(),
-            streams: TaskTracker::new(),
-        }
+        Self { options: Arc::new(options), hub: Arc::default(), streams: TaskTracker::new() }
     }
 
     /// Accepts streams and subscriptions until `shutdown`. Runs while this manager is the leader.
@@ -100,9 +96,7 @@ impl LogBroker {
         if !hub.is_open() {
             return Err(Error::NotLeading);
         }
-        let id = hub
-            .subscribe(&state, selector, options, wake.clone())
-            .ok_or(Error::TooMany)?;
+        let id = hub.subscribe(&state, selector, options, wake.clone()).ok_or(Error::TooMany)?;
         Ok(Subscription::new(self.hub.clone(), id, wake))
     }
 }

@@ -84,9 +84,7 @@ impl Inner {
             );
         }
         for subscriber in self.subscriptions.values_mut() {
-            subscriber
-                .incomplete
-                .push("the manager lost leadership".to_owned());
+            subscriber.incomplete.push("the manager lost leadership".to_owned());
             for source in subscriber.nodes.values_mut() {
                 source.is_done = true;
             }
@@ -107,25 +105,14 @@ impl Inner {
     ) -> u64 {
         self.last_key += 1;
         let key = self.last_key;
-        let publisher = Publisher {
-            key,
-            messages,
-            _alive: alive.drop_guard(),
-        };
+        let publisher = Publisher { key, messages, _alive: alive.drop_guard() };
         self.publishers.insert(node, publisher);
         for (id, subscriber) in &mut self.subscriptions {
             if let Some(source) = subscriber.nodes.get_mut(&node)
                 && !source.is_done
             {
                 let again = resumed(subscriber.options, source);
-                request_logs(
-                    &mut self.publishers,
-                    *id,
-                    &subscriber.selector,
-                    again,
-                    node,
-                    source,
-                );
+                request_logs(&mut self.publishers, *id, &subscriber.selector, again, node, source);
             }
         }
         key
@@ -133,11 +120,7 @@ impl Inner {
 
     /// Removes the closed stream of a node.
     pub(crate) fn publisher_gone(&mut self, node: NodeId, key: u64) {
-        if self
-            .publishers
-            .get(&node)
-            .is_none_or(|held| held.key != key)
-        {
+        if self.publishers.get(&node).is_none_or(|held| held.key != key) {
             return;
         }
         self.publishers.remove(&node);
@@ -151,9 +134,7 @@ impl Inner {
             subscriber.wake.notify_one();
             if !subscriber.options.follow && !source.is_done {
                 source.is_done = true;
-                subscriber
-                    .incomplete
-                    .push(format!("node {node}: the connection was lost"));
+                subscriber.incomplete.push(format!("node {node}: the connection was lost"));
                 subscriber.finish_if_done();
             }
         }
@@ -183,20 +164,11 @@ impl Inner {
         };
         if !options.follow {
             let not_scheduled = |task| format!("task {task} has not been scheduled");
-            subscriber
-                .incomplete
-                .extend(nowhere.into_iter().map(not_scheduled));
+            subscriber.incomplete.extend(nowhere.into_iter().map(not_scheduled));
         }
         for node in nodes {
             let source = subscriber.nodes.entry(node).or_default();
-            request_logs(
-                &mut self.publishers,
-                id,
-                &subscriber.selector,
-                options,
-                node,
-                source,
-            );
+            request_logs(&mut self.publishers, id, &subscriber.selector, options, node, source);
         }
         subscriber.finish_if_done();
         self.subscriptions.insert(id, subscriber);
@@ -254,9 +226,7 @@ impl Inner {
             source.has_caught_up = true;
             if !subscriber.options.follow {
                 source.is_done = true;
-                subscriber
-                    .incomplete
-                    .push(format!("node {node} is not available"));
+                subscriber.incomplete.push(format!("node {node} is not available"));
             }
         }
         subscriber.finish_if_done();
@@ -314,9 +284,7 @@ impl Inner {
         if message.done {
             source.is_done = true;
             if !message.error.is_empty() {
-                subscriber
-                    .incomplete
-                    .push(format!("node {node}: {}", message.error));
+                subscriber.incomplete.push(format!("node {node}: {}", message.error));
             }
             subscriber.finish_if_done();
         }
@@ -334,18 +302,12 @@ impl Inner {
             if source.to_grant >= CREDIT / 2 && !source.is_done && source.requested_on.is_some() {
                 let bytes = std::mem::take(&mut source.to_grant);
                 source.credit += bytes;
-                let credit = wire::Credit {
-                    subscription_id: id.to_string(),
-                    bytes,
-                };
+                let credit = wire::Credit { subscription_id: id.to_string(), bytes };
                 send_message(&mut self.publishers, *node, Message::Credit(credit));
             }
         }
         if !lines.is_empty() {
-            return ReadResult::Batch(LogBatch {
-                lines,
-                incomplete: vec![],
-            });
+            return ReadResult::Batch(LogBatch { lines, incomplete: vec![] });
         }
         if !subscriber.is_over {
             return ReadResult::Nothing;
@@ -354,10 +316,7 @@ impl Inner {
             return ReadResult::End;
         }
         let incomplete = std::mem::take(&mut subscriber.incomplete);
-        ReadResult::Batch(LogBatch {
-            lines: vec![],
-            incomplete,
-        })
+        ReadResult::Batch(LogBatch { lines: vec![], incomplete })
     }
 }
 
@@ -374,11 +333,7 @@ pub(crate) enum ReadResult {
 /// Options for resuming after a broken stream.
 fn resumed(options: LogOptions, source: &Source) -> LogOptions {
     if source.latest.is_set() {
-        LogOptions {
-            tail: None,
-            since: Timestamp(source.latest.0 + 1),
-            ..options
-        }
+        LogOptions { tail: None, since: Timestamp(source.latest.0 + 1), ..options }
     } else {
         options
     }
@@ -413,13 +368,7 @@ fn request_logs(
 fn send_message(publishers: &mut Publishers, node: NodeId, message: Message) -> Option<u64> {
     let publisher = publishers.get(&node)?;
     let key = publisher.key;
-    if publisher
-        .messages
-        .try_send(Ok(wire::BrokerMessage {
-            message: Some(message),
-        }))
-        .is_err()
-    {
+    if publisher.messages.try_send(Ok(wire::BrokerMessage { message: Some(message) })).is_err() {
         publishers.remove(&node);
         return None;
     }

@@ -10,15 +10,9 @@ use types::{NodeId, TaskId, TaskState};
 pub(crate) fn locate(selector: &LogSelector, state: &State) -> (BTreeSet<NodeId>, Vec<TaskId>) {
     let mut nodes = BTreeSet::new();
     let mut nowhere = vec![];
-    let of_services = selector
-        .services
-        .iter()
-        .flat_map(|id| state.tasks_of_service(*id));
+    let of_services = selector.services.iter().flat_map(|id| state.tasks_of_service(*id));
     let single = selector.tasks.iter().filter_map(|id| state.task(*id));
-    let on_nodes = selector
-        .nodes
-        .iter()
-        .flat_map(|id| state.tasks_on_node(*id));
+    let on_nodes = selector.nodes.iter().flat_map(|id| state.tasks_on_node(*id));
     for task in of_services.chain(single).chain(on_nodes) {
         match task.node_id {
             Some(node) if task.status.state >= TaskState::Assigned => {

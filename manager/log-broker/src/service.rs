@@ -64,14 +64,11 @@ impl Rpc for LogBroker {
     ) -> Result<Response<Self::PublishStream>, Status> {
         let node = transport::authorize::node(&request)?.node_id;
         if !self.hub.lock().is_open() {
-            return Err(Status::failed_precondition(
-                "this manager is not the leader",
-            ));
+            return Err(Status::failed_precondition("this manager is not the leader"));
         }
         let (messages, stream) = mpsc::channel(MESSAGES_MAX);
         let broker = self.clone();
-        self.streams
-            .spawn(broker.listen(node, messages, request.into_inner()));
+        self.streams.spawn(broker.listen(node, messages, request.into_inner()));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }

@@ -27,12 +27,7 @@ pub struct Subscription {
 
 impl Subscription {
     pub(crate) fn new(hub: Arc<Hub>, id: u64, wake: Arc<Notify>) -> Self {
-        Self {
-            hub,
-            id,
-            wake,
-            absent_until: Some(Instant::now() + ABSENT_GRACE),
-        }
+        Self { hub, id, wake, absent_until: Some(Instant::now() + ABSENT_GRACE) }
     }
 
     /// Returns the next lines. The last batch lists missing output, then `None` follows. Cancel

@@ -31,32 +31,20 @@ impl Fixture {
     async fn new(tasks: &[Task]) -> Self {
         let store = Store::new();
         let proposer = LocalProposer::new(store.clone());
-        let broker = LogBroker::new(Options {
-            store,
-            system: types::System::host(),
-        });
-        let mut fixture = Self {
-            proposer,
-            broker,
-            shutdown: CancellationToken::new(),
-            tasks: JoinSet::new(),
-        };
+        let broker = LogBroker::new(Options { store, system: types::System::host() });
+        let mut fixture =
+            Self { proposer, broker, shutdown: CancellationToken::new(), tasks: JoinSet::new() };
         for task in tasks {
             fixture.create(task.clone()).await;
         }
         let (broker, shutdown) = (fixture.broker.clone(), fixture.shutdown.clone());
-        fixture
-            .tasks
-            .spawn(async move { broker.run(shutdown, LoopMonitor::default()).await });
+        fixture.tasks.spawn(async move { broker.run(shutdown, LoopMonitor::default()).await });
         until(|| fixture.broker.hub.lock().is_open()).await;
         fixture
     }
 
     async fn create(&self, task: Task) {
-        self.proposer
-            .propose(vec![Action::Create(task.into())])
-            .await
-            .unwrap();
+        self.proposer.propose(vec![Action::Create(task.into())]).await.unwrap();
     }
 
     /// Opens the stream of a node.
@@ -76,10 +64,7 @@ impl Fixture {
 
     fn subscribe(&self, options: LogOptions) -> Subscription {
         let services = [ServiceId::from_number(1)].into();
-        let selector = LogSelector {
-            services,
-            ..LogSelector::default()
-        };
+        let selector = LogSelector { services, ..LogSelector::default() };
         self.broker.subscribe(selector, options).unwrap()
     }
 }
@@ -93,10 +78,7 @@ impl Node {
     async fn order(&mut self) -> Result<Message, Status> {
         let message = tokio::time::timeout(LONG, self.incoming.message()).await;
         let message = message.expect("the broker sends a message")?;
-        Ok(message
-            .ok_or(Status::cancelled("end"))?
-            .message
-            .expect("the message is not empty"))
+        Ok(message.ok_or(Status::cancelled("end"))?.message.expect("the message is not empty"))
     }
 
     async fn opened(&mut self) -> wire::Subscription {
@@ -124,11 +106,8 @@ impl Node {
             ..wire::LogLine::default()
         };
         let lines = lines.iter().map(line).collect();
-        let message = wire::PublishMessage {
-            subscription_id: id.to_owned(),
-            lines,
-            ..Default::default()
-        };
+        let message =
+            wire::PublishMessage { subscription_id: id.to_owned(), lines, ..Default::default() };
         self.outgoing.send(message).await.unwrap();
     }
 
@@ -158,9 +137,7 @@ async fn until(condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(LONG, wait)
-        .await
-        .expect("the condition is met in time");
+    tokio::time::timeout(LONG, wait).await.expect("the condition is met in time");
 }
 
 /// Reads all lines with their nodes, then the missing output.
@@ -177,40 +154,23 @@ async fn read_all(mut subscription: Subscription) -> (Vec<(u128, String)>, Vec<S
 type Read = (Vec<(u128, String)>, Vec<String>);
 
 async fn read(subscription: &mut Subscription) -> Option<Read> {
-    let batch = tokio::time::timeout(LONG, subscription.next())
-        .await
-        .expect("a message arrives")?;
+    let batch =
+        tokio::time::timeout(LONG, subscription.next()).await.expect("a message arrives")?;
     let number = |node| (1..9).find(|n| NodeId::from_number(*n) == node).unwrap();
-    let text = |line: TaskLogLine| {
-        (
-            number(line.node_id),
-            String::from_utf8_lossy(&line.line.text).into(),
-        )
-    };
-    Some((
-        batch.lines.into_iter().map(text).collect(),
-        batch.incomplete,
-    ))
+    let text =
+        |line: TaskLogLine| (number(line.node_id), String::from_utf8_lossy(&line.line.text).into());
+    Some((batch.lines.into_iter().map(text).collect(), batch.incomplete))
 }
 
 fn lines(list: &[(u128, &str)]) -> Vec<(u128, String)> {
-    list.iter()
-        .map(|(node, text)| (*node, (*text).to_owned()))
-        .collect()
+    list.iter().map(|(node, text)| (*node, (*text).to_owned())).collect()
 }
 
 fn task(number: u128, node: Option<u128>) -> Task {
-    let state = if node.is_some() {
-        TaskState::Running
-    } else {
-        TaskState::Pending
-    };
+    let state = if node.is_some() { TaskState::Running } else { TaskState::Pending };
     Task {
         node_id: node.map(NodeId::from_number),
-        status: TaskStatus {
-            state,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state, ..TaskStatus::default() },
         ..types::testing::task(number)
     }
 }
@@ -219,22 +179,12 @@ fn task(number: u128, node: Option<u128>) -> Task {
 async fn logs_of_all_nodes_are_combined() {
     let mut fixture = Fixture::new(&[task(1, Some(1)), task(2, Some(2))]).await;
     let (mut first, mut second) = (fixture.node(1).await, fixture.node(2).await);
-    let options = LogOptions {
-        tail: Some(5),
-        since: Timestamp(9),
-        ..LogOptions::default()
-    };
+    let options = LogOptions { tail: Some(5), since: Timestamp(9), ..LogOptions::default() };
     let subscription = fixture.subscribe(options);
     let opened = first.opened().await;
     let wanted = opened.options.unwrap();
-    assert_eq!(
-        (wanted.tail, wanted.since, wanted.follow),
-        (Some(5), 9, false)
-    );
-    assert_eq!(
-        opened.selector.unwrap().service_ids,
-        [ServiceId::from_number(1).to_string()]
-    );
+    assert_eq!((wanted.tail, wanted.since, wanted.follow), (Some(5), 9, false));
+    assert_eq!(opened.selector.unwrap().service_ids, [ServiceId::from_number(1).to_string()]);
     first.send(&opened.id, 1, &["a", "b"]).await;
     // A task of another node, and one that does not exist.
     first.send(&opened.id, 2, &["forged"]).await;
@@ -256,11 +206,8 @@ async fn existing_lines_are_in_the_order_of_time() {
     let (mut first, mut second) = (fixture.node(1).await, fixture.node(2).await);
     let sorted = [(2, "a"), (1, "b"), (2, "c"), (2, "d"), (1, "e"), (2, "f")];
     for (tail, follow) in [(None, false), (Some(4), false), (Some(4), true)] {
-        let mut subscription = fixture.subscribe(LogOptions {
-            tail,
-            follow,
-            ..LogOptions::default()
-        });
+        let mut subscription =
+            fixture.subscribe(LogOptions { tail, follow, ..LogOptions::default() });
         let (one, two) = (first.opened().await, second.opened().await);
         // Each node sends the tail of its own lines.
         for (node, id, length) in [(&first, &one.id, 2), (&second, &two.id, 4)] {
@@ -290,10 +237,7 @@ async fn existing_lines_are_in_the_order_of_time() {
         assert_eq!(received, lines(expected));
         // New lines do not wait for a silent node.
         first.send_at(&one.id, 1, &[(9, "new")]).await;
-        assert_eq!(
-            read(&mut subscription).await.unwrap().0,
-            lines(&[(1, "new")])
-        );
+        assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(1, "new")]));
     }
 }
 
@@ -303,10 +247,7 @@ async fn silent_node_does_not_hide_the_lines_of_others() {
     let tasks = [task(1, Some(1)), task(2, Some(2))];
     let mut fixture = Fixture::new(&tasks).await;
     let (mut first, mut silent) = (fixture.node(1).await, fixture.node(2).await);
-    let mut subscription = fixture.subscribe(LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    });
+    let mut subscription = fixture.subscribe(LogOptions { follow: true, ..LogOptions::default() });
     let opened = first.opened().await;
     silent.opened().await;
     first.send(&opened.id, 1, &["a"]).await;
@@ -334,10 +275,7 @@ async fn missing_logs_are_reported_at_the_end() {
     missing.sort();
     reported.sort();
     assert_eq!(missing, reported);
-    assert!(
-        began.elapsed() >= Duration::from_millis(900),
-        "the broker waits for absent nodes"
-    );
+    assert!(began.elapsed() >= Duration::from_millis(900), "the broker waits for absent nodes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -354,19 +292,12 @@ async fn late_node_receives_subscription() {
 async fn follow_includes_new_nodes_and_survives_broken_streams() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
     let (mut first, mut second) = (fixture.node(1).await, fixture.node(2).await);
-    let options = LogOptions {
-        follow: true,
-        tail: Some(1),
-        ..LogOptions::default()
-    };
+    let options = LogOptions { follow: true, tail: Some(1), ..LogOptions::default() };
     let mut subscription = fixture.subscribe(options);
     let opened = first.opened().await;
     first.send(&opened.id, 1, &["a", "b"]).await;
     first.caught_up(&opened.id).await;
-    assert_eq!(
-        read(&mut subscription).await.unwrap().0,
-        lines(&[(1, "a"), (1, "b")])
-    );
+    assert_eq!(read(&mut subscription).await.unwrap().0, lines(&[(1, "a"), (1, "b")]));
 
     fixture.create(task(2, Some(2))).await;
     let there = second.opened().await;
@@ -377,11 +308,7 @@ async fn follow_includes_new_nodes_and_survives_broken_streams() {
     until(|| fixture.broker.hub.lock().publishers_count() == 1).await;
     let mut first = fixture.node(1).await;
     let resumed = first.opened().await.options.unwrap();
-    assert_eq!(
-        (resumed.since, resumed.tail),
-        (102, None),
-        "from the last line"
-    );
+    assert_eq!((resumed.since, resumed.tail), (102, None), "from the last line");
 
     drop(subscription);
     assert!(matches!(second.order().await.unwrap(), Message::Close(id) if id == there.id));
@@ -392,10 +319,7 @@ async fn follow_includes_new_nodes_and_survives_broken_streams() {
 async fn credit_is_granted_as_lines_are_read() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
     let mut node = fixture.node(1).await;
-    let follow = LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    };
+    let follow = LogOptions { follow: true, ..LogOptions::default() };
     let mut slow = fixture.subscribe(follow);
     let opened = node.opened().await;
     assert_eq!(opened.credit, CREDIT);
@@ -413,10 +337,7 @@ async fn credit_is_granted_as_lines_are_read() {
     read(&mut slow).await;
     match node.order().await.unwrap() {
         Message::Credit(credit) => {
-            assert_eq!(
-                (credit.subscription_id, credit.bytes),
-                (opened.id.clone(), CREDIT / 2)
-            );
+            assert_eq!((credit.subscription_id, credit.bytes), (opened.id.clone(), CREDIT / 2));
         }
         other => panic!("expected credit, got {other:?}"),
     }
@@ -434,19 +355,11 @@ async fn credit_is_granted_as_lines_are_read() {
 async fn subscriptions_end_with_leadership() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
     let mut node = fixture.node(1).await;
-    let subscription = fixture.subscribe(LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    });
+    let subscription = fixture.subscribe(LogOptions { follow: true, ..LogOptions::default() });
     node.opened().await;
     fixture.shutdown.cancel();
-    assert_eq!(
-        read_all(subscription).await.1,
-        ["the manager lost leadership"]
-    );
+    assert_eq!(read_all(subscription).await.1, ["the manager lost leadership"]);
     assert_eq!(node.order().await.unwrap_err().code(), Code::Unavailable);
-    let refused = fixture
-        .broker
-        .subscribe(LogSelector::default(), LogOptions::default());
+    let refused = fixture.broker.subscribe(LogSelector::default(), LogOptions::default());
     assert_eq!(refused.map(drop).unwrap_err(), Error::NotLeading);
 }

@@ -56,8 +56,7 @@ impl Planner for Autoscaler {
     fn resync(&mut self, state: &State) {
         let mut known = std::mem::take(&mut self.services);
         for service in state.services().filter(|it| it.scaling.is_some()) {
-            self.services
-                .insert(service.id, known.remove(&service.id).unwrap_or_default());
+            self.services.insert(service.id, known.remove(&service.id).unwrap_or_default());
         }
         self.tasks.retain(|id, _| state.task(*id).is_some());
     }
@@ -75,23 +74,12 @@ impl Planner for Autoscaler {
         }
         if now.since(self.planned_at) >= REPORT_PERIOD {
             self.planned_at = now;
-            let proxies = state
-                .proxy_nodes()
-                .filter(|node| node.status.state != NodeState::Down);
+            let proxies = state.proxy_nodes().filter(|node| node.status.state != NodeState::Down);
             let proxies: Vec<&Node> = proxies.map(AsRef::as_ref).collect();
             let actions = self.services.iter_mut().filter_map(|(id, demand)| {
-                scale(
-                    state,
-                    state.service(*id)?,
-                    &self.tasks,
-                    &proxies,
-                    demand,
-                    now,
-                )
+                scale(state, state.service(*id)?, &self.tasks, &proxies, demand, now)
             });
-            plan.add_independent(without_delaying_raft(self.tasks.len(), || {
-                actions.collect()
-            }));
+            plan.add_independent(without_delaying_raft(self.tasks.len(), || actions.collect()));
         }
         plan.wake_at_latest(self.planned_at.plus(REPORT_PERIOD));
         plan
@@ -107,17 +95,11 @@ impl Autoscaler {
         report: &RequestReport,
         now: Timestamp,
     ) {
-        if let Some((demands, service)) = self
-            .services
-            .get_mut(&report.service)
-            .zip(state.service(report.service))
+        if let Some((demands, service)) =
+            self.services.get_mut(&report.service).zip(state.service(report.service))
         {
             // Copies are no demand.
-            let candidate = if service.shadow_share() == 0 {
-                report.counts.candidate
-            } else {
-                0
-            };
+            let candidate = if service.shadow_share() == 0 { report.counts.candidate } else { 0 };
             demands.rates.add(
                 node,
                 report.counts.stable.saturating_add(candidate),
@@ -132,18 +114,11 @@ impl Autoscaler {
         for last in loads {
             if let Some(known) = self.tasks.get_mut(&last.task) {
                 known.last = last;
-            } else if let Some(task) = state
-                .task(last.task)
-                .filter(|task| task.status.state == TaskState::Running)
+            } else if let Some(task) =
+                state.task(last.task).filter(|task| task.status.state == TaskState::Running)
             {
                 let running_since = task.status.applied_at;
-                self.tasks.insert(
-                    task.id,
-                    Measured {
-                        running_since,
-                        last,
-                    },
-                );
+                self.tasks.insert(task.id, Measured { running_since, last });
             }
         }
     }
@@ -160,19 +135,12 @@ fn scale(
     let (settings, stored) = (service.spec.autoscale()?, service.scaling.as_ref()?);
     let present = service.spec.mode.replicas()?;
     let (load, problem) = sum(state, service, &settings, measured, now);
-    let (rate, silent) = demands
-        .rates
-        .sum(proxies, present.saturating_mul(settings.nano_rps), now);
+    let (rate, silent) = demands.rates.sum(proxies, present.saturating_mul(settings.nano_rps), now);
     let problem = problem.or(silent.filter(|_| settings.nano_rps > 0));
     let mut decisions = vec![];
     for (demand, load, nanos, unit) in [
         (&mut demands.cpu, load, settings.nano_cpus, "CPUs in use"),
-        (
-            &mut demands.requests,
-            rate,
-            settings.nano_rps,
-            "requests per second",
-        ),
+        (&mut demands.requests, rate, settings.nano_rps, "requests per second"),
     ] {
         if nanos == 0 {
             *demand = Demand::default();
@@ -187,39 +155,17 @@ fn scale(
             now,
         ));
     }
-    let decision = decisions
-        .into_iter()
-        .reduce(|a, b| Some(a?.larger(b?, present)))??;
-    let limit = decision.is_limited.then(|| {
-        format!(
-            "the load needs more tasks than the maximum of {}",
-            settings.max
-        )
-    });
+    let decision = decisions.into_iter().reduce(|a, b| Some(a?.larger(b?, present)))??;
+    let limit = decision
+        .is_limited
+        .then(|| format!("the load needs more tasks than the maximum of {}", settings.max));
     let problem = problem.or(limit).unwrap_or_default();
     let (replicas, scaling) = match decision.change {
-        Some((replicas, reason)) => (
-            replicas,
-            Scaling {
-                reason,
-                problem,
-                ..Scaling::default()
-            },
-        ),
+        Some((replicas, reason)) => (replicas, Scaling { reason, problem, ..Scaling::default() }),
         None if problem == stored.problem => return None,
-        None => (
-            present,
-            Scaling {
-                problem,
-                ..stored.clone()
-            },
-        ),
+        None => (present, Scaling { problem, ..stored.clone() }),
     };
-    Some(Action::Scale {
-        service: service.id,
-        replicas,
-        scaling,
-    })
+    Some(Action::Scale { service: service.id, replicas, scaling })
 }
 
 /// The load of the tasks that receive connections, and the first problem with a task.
@@ -231,24 +177,15 @@ fn sum(
     now: Timestamp,
 ) -> (Load, Option<String>) {
     let (mut load, mut problem) = (Load::default(), None);
-    for task in state
-        .tasks_of_service(service.id)
-        .filter(|task| task.is_runnable())
-    {
+    for task in state.tasks_of_service(service.id).filter(|task| task.is_runnable()) {
         if task.status.state < TaskState::Assigned && !task.status.err.is_empty() {
             problem.get_or_insert_with(|| task.status.err.clone());
         }
         if task.status.state != TaskState::Running || !has_share(service, task) {
             continue;
         }
-        let recent = measured
-            .get(&task.id)
-            .filter(|it| now.since(it.last.received_at) <= WINDOW);
-        let Some(Measured {
-            running_since,
-            last,
-        }) = recent
-        else {
+        let recent = measured.get(&task.id).filter(|it| now.since(it.last.received_at) <= WINDOW);
+        let Some(Measured { running_since, last }) = recent else {
             load.add(0, settings.nano_cpus);
             let node = task.node_id.and_then(|id| state.node(id));
             if let Some(node) = node.filter(|_| now.since(task.status.applied_at) > WINDOW) {

@@ -65,30 +65,18 @@ mod tests {
     use super::*;
 
     fn desire(number: u128) -> Action {
-        Action::TaskDesired {
-            task: TaskId::from_number(number),
-            desired: TaskState::Shutdown,
-        }
+        Action::TaskDesired { task: TaskId::from_number(number), desired: TaskState::Shutdown }
     }
 
     #[test]
     fn groups_are_not_split_and_transactions_are_limited() {
         let groups: Vec<_> = (0..150).map(|n| vec![desire(n), desire(n)]).collect();
         let transactions = pack(groups);
-        assert_eq!(
-            transactions.iter().map(Vec::len).collect::<Vec<_>>(),
-            [200, 100]
-        );
+        assert_eq!(transactions.iter().map(Vec::len).collect::<Vec<_>>(), [200, 100]);
 
         let groups = vec![vec![desire(1); 150], vec![desire(2); 100]];
-        assert_eq!(
-            pack(groups).iter().map(Vec::len).collect::<Vec<_>>(),
-            [150, 100]
-        );
-        assert_eq!(
-            pack(vec![vec![desire(1); 450]]).iter().map(Vec::len).max(),
-            Some(200)
-        );
+        assert_eq!(pack(groups).iter().map(Vec::len).collect::<Vec<_>>(), [150, 100]);
+        assert_eq!(pack(vec![vec![desire(1); 450]]).iter().map(Vec::len).max(), Some(200));
         assert!(pack(vec![]).is_empty());
     }
 
@@ -106,10 +94,7 @@ mod tests {
         };
         let transactions = pack((0..30).map(|n| vec![create(n)]).collect());
         assert_eq!(transactions.iter().map(Vec::len).sum::<usize>(), 30);
-        assert!(
-            transactions.iter().all(|t| t.len() <= 15),
-            "15 × 100 kB fit into 1.5 MiB"
-        );
+        assert!(transactions.iter().all(|t| t.len() <= 15), "15 × 100 kB fit into 1.5 MiB");
         assert_eq!(transactions.len(), 2);
     }
 }

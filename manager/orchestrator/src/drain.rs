@@ -83,11 +83,7 @@ mod tests {
             ("begin", drained([]), &["create 1 running"]),
             ("starting", drained([slot(1).on(2).is(Starting)]), &[]),
             ("running", drained([slot(1).on(2)]), &["1 shutdown"]),
-            (
-                "its node is down too",
-                drained([]).down(1),
-                &["1 shutdown", "create 1 running"],
-            ),
+            ("its node is down too", drained([]).down(1), &["1 shutdown", "create 1 running"]),
             (
                 "the replacement failed",
                 drained([slot(1).on(2).is(Failed)]),
@@ -98,11 +94,7 @@ mod tests {
                 drained_with(Never, [slot(1).on(2).is(Failed).wanted(Shutdown)]),
                 &["1 shutdown"],
             ),
-            (
-                "too late",
-                drained([slot(1).on(2).is(Starting)]).now(600),
-                &["1 shutdown"],
-            ),
+            ("too late", drained([slot(1).on(2).is(Starting)]).now(600), &["1 shutdown"]),
             (
                 "the node is active again",
                 drained([slot(1).on(2).is(Starting)]).node(1, |node| {
@@ -133,10 +125,7 @@ mod tests {
             ..types::TaskStatus::default()
         };
         let task = Fixture::task_id(2);
-        fixture.apply(
-            fixture.now,
-            vec![store::Action::TaskStatus { task, status }],
-        );
+        fixture.apply(fixture.now, vec![store::Action::TaskStatus { task, status }]);
         assert_eq!(fixture.lines(), ["1 shutdown"]);
     }
 }

@@ -28,13 +28,9 @@ impl ErrorRates {
 
     fn follow(&mut self, service: &Service) {
         if let Some(start) = service.counted_since().filter(|start| start.is_set())
-            && self
-                .steps
-                .get(&service.id)
-                .is_none_or(|(known, _)| *known != start)
+            && self.steps.get(&service.id).is_none_or(|(known, _)| *known != start)
         {
-            self.steps
-                .insert(service.id, (start, RequestCounts::default()));
+            self.steps.insert(service.id, (start, RequestCounts::default()));
         }
     }
 }
@@ -53,9 +49,7 @@ impl Planner for ErrorRates {
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let (state, mut plan) = (context.state, Plan::default());
         self.steps.retain(|id, (start, sum)| {
-            let Some(service) = state
-                .service(*id)
-                .filter(|it| it.counted_since() == Some(*start))
+            let Some(service) = state.service(*id).filter(|it| it.counted_since() == Some(*start))
             else {
                 return false;
             };
@@ -72,10 +66,6 @@ impl Planner for ErrorRates {
 fn with_verdict(service: &Service, requests: RequestCounts) -> Option<Service> {
     let (trial, limit) = (service.trial?, service.spec.max_error_rate()?);
     let verdict = requests.verdict(limit);
-    (verdict != Verdict::TooFewRequests && verdict != trial.requests.verdict(limit)).then(|| {
-        Service {
-            trial: Some(Trial { requests, ..trial }),
-            ..service.clone()
-        }
-    })
+    (verdict != Verdict::TooFewRequests && verdict != trial.requests.verdict(limit))
+        .then(|| Service { trial: Some(Trial { requests, ..trial }), ..service.clone() })
 }

@@ -70,17 +70,10 @@ pub(crate) fn slot(slot: u64) -> TaskOf {
 
 impl TaskOf {
     pub(crate) fn on(self, node: u128) -> Self {
-        Self {
-            node: Some(node),
-            ..self
-        }
+        Self { node: Some(node), ..self }
     }
     pub(crate) fn unassigned(self) -> Self {
-        Self {
-            node: None,
-            state: TaskState::Pending,
-            ..self
-        }
+        Self { node: None, state: TaskState::Pending, ..self }
     }
     pub(crate) fn is(self, state: TaskState) -> Self {
         Self { state, ..self }
@@ -89,11 +82,7 @@ impl TaskOf {
         Self { desired, ..self }
     }
     pub(crate) fn made(self, made: u64) -> Self {
-        Self {
-            made,
-            reached: self.reached.max(made),
-            ..self
-        }
+        Self { made, reached: self.reached.max(made), ..self }
     }
     /// Time at which the task reached its state.
     pub(crate) fn reached(self, reached: u64) -> Self {
@@ -103,23 +92,13 @@ impl TaskOf {
     pub(crate) fn outdated(self) -> Self {
         let mut spec = TaskSpec::default();
         spec.container.image = "old".into();
-        Self {
-            version: Some(1),
-            spec: Some(spec),
-            ..self
-        }
+        Self { version: Some(1), spec: Some(spec), ..self }
     }
     pub(crate) fn spec(self, spec: TaskSpec) -> Self {
-        Self {
-            spec: Some(spec),
-            ..self
-        }
+        Self { spec: Some(spec), ..self }
     }
     pub(crate) fn version(self, version: u64) -> Self {
-        Self {
-            version: Some(version),
-            ..self
-        }
+        Self { version: Some(version), ..self }
     }
 }
 
@@ -134,40 +113,22 @@ impl Fixture {
     }
 
     pub(crate) fn of(mode: ServiceMode, nodes: u128) -> Self {
-        let mut fixture = Self {
-            state: State::default(),
-            now: at(0),
-            tasks_made: 0,
-        };
+        let mut fixture = Self { state: State::default(), now: at(0), tasks_made: 0 };
         for number in 1..=nodes {
-            fixture.apply(
-                at(0),
-                vec![Action::Create(types::testing::node(number).into())],
-            );
+            fixture.apply(at(0), vec![Action::Create(types::testing::node(number).into())]);
         }
-        let spec = ServiceSpec {
-            name: "web".into(),
-            mode,
-            ..ServiceSpec::default()
-        };
+        let spec = ServiceSpec { name: "web".into(), mode, ..ServiceSpec::default() };
         let service = Service::new(SERVICE, spec);
         // Differs from the versions of older tasks.
         let index = Version { index: 100 };
-        let transaction = Transaction {
-            now: at(0),
-            actions: vec![Action::Create(service.into())],
-        };
+        let transaction = Transaction { now: at(0), actions: vec![Action::Create(service.into())] };
         fixture.state.apply(index, &transaction).unwrap();
         fixture
     }
 
     pub(crate) fn apply(&mut self, now: Timestamp, actions: Vec<Action>) -> Vec<store::Change> {
-        let version = Version {
-            index: self.state.version().index + 1,
-        };
-        self.state
-            .apply(version, &Transaction { now, actions })
-            .unwrap()
+        let version = Version { index: self.state.version().index + 1 };
+        self.state.apply(version, &Transaction { now, actions }).unwrap()
     }
 
     /// Sets the current time in seconds after the start.
@@ -225,9 +186,7 @@ impl Fixture {
     pub(crate) fn task(mut self, of: TaskOf) -> Self {
         self.tasks_made += 1;
         let service = self.state.service(SERVICE).unwrap();
-        let spec_version = of
-            .version
-            .map_or(service.spec_version, |index| Version { index });
+        let spec_version = of.version.map_or(service.spec_version, |index| Version { index });
         let spec = of.spec.map_or_else(|| service.spec.task.clone(), Arc::new);
         let task = Task {
             service_id: SERVICE,
@@ -255,11 +214,7 @@ impl Fixture {
 
     pub(crate) fn plan_with(&self, planner: &mut dyn Planner) -> Plan {
         let mut ids = FreshIds(1 << 64);
-        planner.plan(&mut PlanContext {
-            state: &self.state,
-            now: self.now,
-            ids: &mut ids,
-        })
+        planner.plan(&mut PlanContext { state: &self.state, now: self.now, ids: &mut ids })
     }
 
     /// Actions planned by a new planner, as lines, and the time of its next run.
@@ -285,24 +240,14 @@ fn line(action: &Action) -> String {
                 (slot, _) => slot.to_string(),
             };
             let image = &task.spec.container.image;
-            let image = if image.is_empty() {
-                String::new()
-            } else {
-                format!(" {image}")
-            };
+            let image = if image.is_empty() { String::new() } else { format!(" {image}") };
             format!("create {location}{image} {}", task.desired_state)
         }
         Action::TaskDesired { task, desired } => format!("{} {desired}", short(*task)),
         Action::TaskStatus { task, status } => format!("{} is {}", short(*task), status.state),
-        Action::Remove {
-            id: store::ObjectId::Task(id),
-            ..
-        } => format!("delete {}", short(*id)),
+        Action::Remove { id: store::ObjectId::Task(id), .. } => format!("delete {}", short(*id)),
         Action::Update(Object::Service(service)) => {
-            let update = service
-                .update_status
-                .as_ref()
-                .expect("only statuses are written");
+            let update = service.update_status.as_ref().expect("only statuses are written");
             format!("{:?}: {}", update.state, update.message)
         }
         other => format!("{other:?}"),

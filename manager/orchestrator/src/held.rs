@@ -65,11 +65,7 @@ pub(crate) struct Views<'v, 's> {
 
 impl<'v, 's> Views<'v, 's> {
     pub(crate) fn single(view: &'v ServiceContext<'s>, running_since: &'v RunningSince) -> Self {
-        Self {
-            deployed: view,
-            held: view,
-            running_since,
-        }
+        Self { deployed: view, held: view, running_since }
     }
 
     /// The view for a slot. It keeps the deployed version once that has run on its lasting data, which the earlier
@@ -81,11 +77,7 @@ impl<'v, 's> Views<'v, 's> {
             // The history of a slot is removed with it, but its data is not.
             None => self.deployed.service.rollout().has_touched_data,
         };
-        if has_written && slot.live().all(is_foreign) {
-            self.deployed
-        } else {
-            self.held
-        }
+        if has_written && slot.live().all(is_foreign) { self.deployed } else { self.held }
     }
 
     /// Plans the filled slots of a service without a trial.

@@ -37,10 +37,7 @@ fn runs<'s>(service: &Service, tasks: &[&'s Task]) -> impl Iterator<Item = Run<'
     (0..=status.earlier_runs).rev().map(move |age| {
         let of_run = tasks.iter().copied();
         let tasks = of_run.filter(|task| service.active_run(task) == age);
-        let mut run = Run {
-            service: service.clone(),
-            tasks: tasks.collect(),
-        };
+        let mut run = Run { service: service.clone(), tasks: tasks.collect() };
         if let Some(status) = &mut run.service.job_status {
             status.job_iteration.index -= age.min(status.job_iteration.index);
             status.earlier_runs = 0;
@@ -65,10 +62,9 @@ pub(crate) fn plan(
         let slots = slot::group(&run.tasks);
         let is_last = run.service.job_iteration() == service.job_iteration();
         match service.spec.mode {
-            ServiceMode::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            } => plan_replicated(&view, max_concurrent, total_completions, slots, plan),
+            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+                plan_replicated(&view, max_concurrent, total_completions, slots, plan)
+            }
             ServiceMode::GlobalJob {} => plan_global(&view, is_last, slots, plan),
             ServiceMode::Replicated { .. } | ServiceMode::Global {} => {}
         }
@@ -85,10 +81,9 @@ pub fn next_run(state: &State, service: &Service, now: Timestamp) -> Option<JobS
     match (overlap, active_runs(state, service, now)) {
         (Overlap::Replace, _) | (_, 0) => Some(next),
         (Overlap::Forbid, _) => None,
-        (Overlap::Allow, earlier_runs) => (earlier_runs < RUNS_MAX).then_some(JobStatus {
-            earlier_runs,
-            ..next
-        }),
+        (Overlap::Allow, earlier_runs) => {
+            (earlier_runs < RUNS_MAX).then_some(JobStatus { earlier_runs, ..next })
+        }
     }
 }
 
@@ -111,15 +106,11 @@ pub fn active_runs(state: &State, service: &Service, now: Timestamp) -> u64 {
 #[must_use]
 pub fn has_failed(state: &State, service: &Service) -> bool {
     let tasks = state.tasks_of_service(service.id).map(|task| &**task);
-    let last: Vec<&Task> = tasks
-        .filter(|task| task.job_iteration == service.job_iteration())
-        .collect();
+    let last: Vec<&Task> =
+        tasks.filter(|task| task.job_iteration == service.job_iteration()).collect();
     let slots = slot::group(&last);
     let mut settled = slots.values().filter(|slot| has_settled(slot));
-    settled.any(|slot| {
-        slot.newest()
-            .is_some_and(|task| task.status.state != TaskState::Complete)
-    })
+    settled.any(|slot| slot.newest().is_some_and(|task| task.status.state != TaskState::Complete))
 }
 
 fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
@@ -130,9 +121,9 @@ fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     let slots = slot::group(&tasks);
     let is_open = |key| !slots.get(&key).is_some_and(has_settled);
     match run.service.spec.mode {
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => (1..=total_completions).map(SlotKey::Number).any(is_open),
+        ServiceMode::ReplicatedJob { total_completions, .. } => {
+            (1..=total_completions).map(SlotKey::Number).any(is_open)
+        }
         _ => state.nodes().any(|node| {
             let key = SlotKey::Node(node.id);
             matches!(eligibility(&view, node), Eligibility::Fit) && is_open(key)
@@ -155,10 +146,7 @@ fn plan_replicated(
     plan: &mut ServicePlan<'_>,
 ) {
     // Only the spec of an earlier run needed more slots.
-    for slot in slots
-        .split_off(&SlotKey::Number(total_completions.saturating_add(1)))
-        .values()
-    {
+    for slot in slots.split_off(&SlotKey::Number(total_completions.saturating_add(1))).values() {
         plan.add(remove(slot));
     }
     let mut active = 0;
@@ -228,9 +216,7 @@ fn leave_earlier_runs(
     let current = view.service.job_iteration();
     let is_earlier = |task: &Task| task.job_iteration != current && !has_ended(task);
     let running = slot.live().filter(|task| is_earlier(task));
-    let stopped: Vec<_> = running
-        .map(|task| desire(task, TaskState::Shutdown))
-        .collect();
+    let stopped: Vec<_> = running.map(|task| desire(task, TaskState::Shutdown)).collect();
     let has_stopped = !stopped.is_empty();
     plan.add(stopped);
     slot.tasks

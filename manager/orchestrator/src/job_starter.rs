@@ -49,10 +49,8 @@ impl Planner for JobStarter {
             match step(state, service, now) {
                 // The job stays marked until the state shows that the run was stored.
                 Step::Store(job_status) => {
-                    let service = Service {
-                        job_status: Some(job_status),
-                        ..Service::clone(service)
-                    };
+                    let service =
+                        Service { job_status: Some(job_status), ..Service::clone(service) };
                     plan.transactions.push(vec![Action::Update(service.into())]);
                     true
                 }
@@ -117,23 +115,18 @@ mod tests {
 
     /// A job that is due every hour, has run once, and was last scheduled at the start.
     fn hourly(overlap: Overlap) -> Fixture {
-        let mode = ServiceMode::ReplicatedJob {
-            max_concurrent: 1,
-            total_completions: 1,
-        };
-        Fixture::of(mode, 1)
-            .policy(Any, 0, 0, 0)
-            .service(|service| {
-                service.spec.schedule = Some(Schedule {
-                    expression: "0 * * * *".to_owned(),
-                    overlap,
-                    window: Duration::from_secs(600),
-                    ..Schedule::default()
-                });
-                let status = service.job_status.as_mut().unwrap();
-                status.last_execution = Timestamp::from_secs(START);
-                status.scheduled_at = Timestamp::from_secs(START);
-            })
+        let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+        Fixture::of(mode, 1).policy(Any, 0, 0, 0).service(|service| {
+            service.spec.schedule = Some(Schedule {
+                expression: "0 * * * *".to_owned(),
+                overlap,
+                window: Duration::from_secs(600),
+                ..Schedule::default()
+            });
+            let status = service.job_status.as_mut().unwrap();
+            status.last_execution = Timestamp::from_secs(START);
+            status.scheduled_at = Timestamp::from_secs(START);
+        })
     }
 
     /// The status of the job after the plan, and the time of the next plan, both since the epoch.
@@ -161,11 +154,7 @@ mod tests {
             ("on time", 2600, (Some((1, 0, 3600)), None)),
             ("late", 3199, (Some((1, 0, 3600)), None)),
             ("missed", 3200, (None, Some(7200))),
-            (
-                "the last of several",
-                2600 + 36_000,
-                (Some((1, 0, 39_600)), None),
-            ),
+            ("the last of several", 2600 + 36_000, (Some((1, 0, 39_600)), None)),
         ];
         for (what, now, expected) in table {
             assert_eq!(plan(&fixture().now(now)), expected, "{what}");
@@ -193,9 +182,8 @@ mod tests {
         };
         let fixture = hourly(Overlap::Allow).task(slot(1)).service(second);
         assert_eq!(fixture.lines(), ["create 1 running"]);
-        let failed = hourly(Overlap::Allow)
-            .task(slot(1).is(types::TaskState::Failed))
-            .service(second);
+        let failed =
+            hourly(Overlap::Allow).task(slot(1).is(types::TaskState::Failed)).service(second);
         let repeated = ["1 shutdown", "create 1 running", "create 1 running"];
         assert_eq!(failed.lines(), repeated);
     }

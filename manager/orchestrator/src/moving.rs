@@ -20,9 +20,7 @@ pub(crate) fn plan(
         view.can_continue(task) && !view.is_dirty(task) && !needs_stand_in(view, task)
     };
     let found = view.service.rebalancing.moves.iter().find_map(|moving| {
-        let old = slot
-            .live()
-            .find(|task| task.id == moving.task && is_sound(task))?;
+        let old = slot.live().find(|task| task.id == moving.task && is_sound(task))?;
         Some((old, moving.to))
     });
     let Some((old, to)) = found else {

@@ -181,10 +181,7 @@ impl Orchestrator {
             }
         }
         for (id, key) in std::mem::take(&mut self.advanced) {
-            if state
-                .service(id)
-                .is_some_and(|service| service.is_changing())
-            {
+            if state.service(id).is_some_and(|service| service.is_changing()) {
                 self.queue.mark_service(id);
             } else if has_several(state, id, key) {
                 // A task on a drained node can stop now.
@@ -201,10 +198,7 @@ impl Orchestrator {
         now: Timestamp,
         plan: &mut ServicePlan<'_>,
     ) {
-        let tasks: Vec<_> = state
-            .tasks_of_service(service.id)
-            .map(|task| &**task)
-            .collect();
+        let tasks: Vec<_> = state.tasks_of_service(service.id).map(|task| &**task).collect();
         let view = ServiceContext::new(state, service, &tasks, now);
         if let Some(trial) = service.trial {
             return trial::plan(&view, trial, &tasks, &self.running_since, plan);
@@ -216,9 +210,7 @@ impl Orchestrator {
                 let index = service.spec_version.index.saturating_sub(1);
                 held::working_side(service, spec, Version { index }, &tasks)
             });
-        let working = working
-            .as_ref()
-            .map(|side| ServiceContext::new(state, side, &tasks, now));
+        let working = working.as_ref().map(|side| ServiceContext::new(state, side, &tasks, now));
         let views = Views {
             held: working.as_ref().unwrap_or(&view),
             ..Views::single(&view, &self.running_since)
@@ -246,20 +238,14 @@ impl Orchestrator {
                 dependents.remove(&service.id);
             }
         }
-        self.dependents
-            .retain(|_, dependents| !dependents.is_empty());
+        self.dependents.retain(|_, dependents| !dependents.is_empty());
     }
 
     fn mark_dependents(&mut self, name: &str) {
         if self.dependents.is_empty() {
             return;
         }
-        for service in self
-            .dependents
-            .get(&name.to_lowercase())
-            .into_iter()
-            .flatten()
-        {
+        for service in self.dependents.get(&name.to_lowercase()).into_iter().flatten() {
             self.queue.mark_service(*service);
         }
     }
@@ -291,13 +277,8 @@ impl Orchestrator {
     }
 
     fn observe_node(&mut self, old: &Node, new: &Node) {
-        let condition = |node: &Node| {
-            (
-                is_valid(node),
-                node.status.state,
-                node.status.is_unreachable,
-            )
-        };
+        let condition =
+            |node: &Node| (is_valid(node), node.status.state, node.status.is_unreachable);
         if condition(old) != condition(new) {
             self.mark_node(new.id);
         } else if old.spec != new.spec
@@ -346,10 +327,7 @@ fn supervise_slots(
         .collect();
     let view = ServiceContext::new(state, service, &tasks, now);
     let slots = slot::group(&tasks);
-    if slots
-        .values()
-        .any(|slot| view.slot_state(slot) == SlotState::Vacant)
-    {
+    if slots.values().any(|slot| view.slot_state(slot) == SlotState::Vacant) {
         return false;
     }
     for (key, slot) in &slots {

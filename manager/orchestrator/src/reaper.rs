@@ -88,10 +88,8 @@ impl Planner for Reaper {
         plan.wake_at = self.due_at;
         let gathered = self.slots.len() + self.tasks.len();
         let dead = without_delaying_raft(gathered, || self.take_dead(context.state));
-        let removals = dead.into_iter().map(|id| Action::Remove {
-            id: ObjectId::Task(id),
-            version: None,
-        });
+        let removals =
+            dead.into_iter().map(|id| Action::Remove { id: ObjectId::Task(id), version: None });
         plan.add_independent(removals.collect());
         plan
     }
@@ -101,8 +99,7 @@ impl Reaper {
     /// Marks the tasks and slots of marked nodes and services, and the next part of the unchecked ones.
     fn gather(&mut self, state: &State) {
         for node in std::mem::take(&mut self.lost_nodes) {
-            self.tasks
-                .extend(state.tasks_on_node(node).map(|task| task.id));
+            self.tasks.extend(state.tasks_on_node(node).map(|task| task.id));
         }
         for service in std::mem::take(&mut self.services) {
             let tasks = state.tasks_of_service(service);
@@ -167,10 +164,9 @@ fn is_over(state: &State, task: &Task) -> bool {
 /// The oldest tasks of a slot that exceed the limit.
 fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
     let mut tasks: Vec<&Task> = match key {
-        SlotKey::Number(number) => state
-            .tasks_in_slot(service.id, number)
-            .map(|task| &**task)
-            .collect(),
+        SlotKey::Number(number) => {
+            state.tasks_in_slot(service.id, number).map(|task| &**task).collect()
+        }
         SlotKey::Node(node) => state
             .tasks_on_node(node)
             .map(|task| &**task)
@@ -185,9 +181,7 @@ fn beyond_limit(state: &State, service: &Service, key: SlotKey) -> Vec<TaskId> {
         runs.entry(service.active_run(task)).or_default().push(task);
     }
     let surplus = runs.into_values();
-    surplus
-        .flat_map(|tasks| surplus_of(state, service, tasks))
-        .collect()
+    surplus.flat_map(|tasks| surplus_of(state, service, tasks)).collect()
 }
 
 fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<TaskId> {
@@ -200,9 +194,7 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
     let first = |index: usize| {
         let later = &tasks[index + 1..];
         let newest = later.last()?;
-        later
-            .iter()
-            .find(|task| task.spec.is_same_work(&newest.spec))
+        later.iter().find(|task| task.spec.is_same_work(&newest.spec))
     };
     let replacements: BTreeSet<TaskId> = live.filter_map(first).map(|task| task.id).collect();
     let last_start = last_start(service, &tasks);
@@ -226,13 +218,7 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
 fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
     let is_named_volume =
         |mount: &Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
-    let has_volumes = service
-        .spec
-        .task
-        .container
-        .mounts
-        .iter()
-        .any(is_named_volume);
+    let has_volumes = service.spec.task.container.mounts.iter().any(is_named_volume);
     if !has_volumes && service.spec.depends_on.is_empty() {
         return None;
     }
@@ -245,9 +231,7 @@ fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
 /// Maximum number of tasks to keep per slot; `None` means unlimited.
 fn limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<usize> {
     let default = ClusterSpec::default().task_history_limit;
-    let configured = state
-        .cluster()
-        .map_or(default, |cluster| cluster.spec.task_history_limit);
+    let configured = state.cluster().map_or(default, |cluster| cluster.spec.task_history_limit);
     // A negative limit keeps all tasks.
     let configured = usize::try_from(configured).ok()?;
     let attempts = service.spec.task.restart_policy.max_attempts;
@@ -257,19 +241,12 @@ fn limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<usize> {
     };
     // Until the newest task is running, its restart delay and the state of its predecessor depend
     // on the previous task. During an update, that task also shows that the slot was updated.
-    let arrives = tasks
-        .iter()
-        .any(|task| task.is_runnable() && task.status.state != TaskState::Running);
-    let for_successor = if arrives || is_updating(service) {
-        2
-    } else {
-        0
-    };
+    let arrives =
+        tasks.iter().any(|task| task.is_runnable() && task.status.state != TaskState::Running);
+    let for_successor = if arrives || is_updating(service) { 2 } else { 0 };
     let needed = for_attempts.max(for_successor);
     // Both sides of a trial share the slot, which also keeps the first candidate.
-    let needed = service
-        .trial
-        .map_or(needed, |_| needed.saturating_mul(2).saturating_add(1));
+    let needed = service.trial.map_or(needed, |_| needed.saturating_mul(2).saturating_add(1));
     Some(configured.max(needed))
 }
 
@@ -281,10 +258,7 @@ fn is_deletable(task: &Task) -> bool {
 
 fn is_updating(service: &Service) -> bool {
     service.update_status.as_ref().is_some_and(|status| {
-        matches!(
-            status.state,
-            UpdateState::Updating | UpdateState::RollbackStarted
-        )
+        matches!(status.state, UpdateState::Updating | UpdateState::RollbackStarted)
     })
 }
 

@@ -33,9 +33,8 @@ pub(crate) fn resize<'s>(
     plan: &mut ServicePlan<'_>,
 ) -> BTreeMap<SlotKey, Slot<'s>> {
     let view = views.held;
-    let (mut filled, mut vacant): (BTreeMap<_, _>, BTreeMap<_, _>) = slots
-        .into_iter()
-        .partition(|(_, slot)| view.slot_state(slot) != SlotState::Vacant);
+    let (mut filled, mut vacant): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        slots.into_iter().partition(|(_, slot)| view.slot_state(slot) != SlotState::Vacant);
 
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
     if filled.len() > replicas {
@@ -81,10 +80,7 @@ pub(crate) fn fill(
 
 /// Removes all tasks of a slot.
 pub(crate) fn remove(slot: &Slot<'_>) -> Vec<store::Action> {
-    slot.tasks
-        .iter()
-        .map(|task| desire(task, TaskState::Remove))
-        .collect()
+    slot.tasks.iter().map(|task| desire(task, TaskState::Remove)).collect()
 }
 
 fn lowest_free<'a>(
@@ -152,22 +148,14 @@ fn surplus(
         })
         .collect();
     ranked.sort_unstable();
-    ranked
-        .into_iter()
-        .take(count)
-        .map(|(_, _, Reverse(key))| key)
-        .collect()
+    ranked.into_iter().take(count).map(|(_, _, Reverse(key))| key).collect()
 }
 
 /// The tasks that determine the node of a slot: the active ones, or the last one of a completed
 /// slot.
 fn relevant_tasks<'s>(slot: &Slot<'s>) -> Vec<&'s Task> {
     let live: Vec<_> = slot.live().collect();
-    if live.is_empty() {
-        slot.newest().into_iter().collect()
-    } else {
-        live
-    }
+    if live.is_empty() { slot.newest().into_iter().collect() } else { live }
 }
 
 #[cfg(test)]

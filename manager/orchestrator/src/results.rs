@@ -96,11 +96,7 @@ impl Planner for Results {
 /// The state of the deployment, and the time at which it may change although no task does.
 fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<Timestamp>) {
     let rollout = service.rollout();
-    let with = |outcome| Rollout {
-        outcome,
-        has_taken_over: false,
-        ..rollout
-    };
+    let with = |outcome| Rollout { outcome, has_taken_over: false, ..rollout };
     if service.job_status.is_some() {
         return (with(outcome_of_job(state, service, now)), None);
     }
@@ -115,11 +111,9 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         .collect();
     // A program that fails again and again also runs for a moment.
     let works_from = |task: &&Task| match task.status.state {
-        TaskState::Running if task.is_runnable() => Some(
-            task.status
-                .applied_at
-                .plus(service.spec.update_config.monitor),
-        ),
+        TaskState::Running if task.is_runnable() => {
+            Some(task.status.applied_at.plus(service.spec.update_config.monitor))
+        }
         TaskState::Complete if has_ended_on_its_own(task) && !has_ended_badly(task) => Some(now),
         _ => None,
     };
@@ -131,15 +125,8 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
             // Those of a global service may not exist yet.
             let is_global = service.spec.mode.is_global();
-            let wait = if is_global {
-                MONITOR_DEFAULT
-            } else {
-                Duration::ZERO
-            };
-            (
-                with(Outcome::Succeeded),
-                Some(service.meta.updated_at.plus(wait)),
-            )
+            let wait = if is_global { MONITOR_DEFAULT } else { Duration::ZERO };
+            (with(Outcome::Succeeded), Some(service.meta.updated_at.plus(wait)))
         }
         Some(_) | None => (rollout, None),
     };
@@ -149,13 +136,7 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
         // The tasks already had this version, so no update has noted that it has all visitors.
         Some(_) if rollout.working == Working::Previous && !has_failures => {
             let has_taken_over = true;
-            (
-                Rollout {
-                    has_taken_over,
-                    ..rollout
-                },
-                at,
-            )
+            (Rollout { has_taken_over, ..rollout }, at)
         }
         _ => (rollout, at),
     }

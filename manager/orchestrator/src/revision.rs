@@ -43,16 +43,13 @@ impl Revision {
             constraints: requested.placement.constraints.clone(),
         };
         for task in tasks {
-            revision
-                .versions
-                .entry(task.spec_version)
-                .or_insert_with(|| {
-                    if service.other_routes(task).is_empty() {
-                        compare(&task.spec, requested)
-                    } else {
-                        SpecDiff::Other
-                    }
-                });
+            revision.versions.entry(task.spec_version).or_insert_with(|| {
+                if service.other_routes(task).is_empty() {
+                    compare(&task.spec, requested)
+                } else {
+                    SpecDiff::Other
+                }
+            });
             revision.has_port_changes |=
                 !task.status.state.is_terminal() && revision.has_other_ports(task);
         }

@@ -104,11 +104,7 @@ impl<'s> ServiceContext<'s> {
     /// True if the volumes of the task are leaving its node.
     fn has_lost_volumes(&self, task: &Task) -> bool {
         !task.spec.container.mounts.is_empty()
-            && self
-                .state
-                .volume_moves()
-                .iter()
-                .any(|moving| moving.evicts(task.id))
+            && self.state.volume_moves().iter().any(|moving| moving.evicts(task.id))
     }
 
     /// True if the task can continue to run on its node.
@@ -160,22 +156,14 @@ impl<'s> ServiceContext<'s> {
 
     /// The reason why a rolling update waits for another service. No trial delays a rollback.
     pub(crate) fn update_obstacle(&self) -> Option<String> {
-        let tried = self
-            .state
-            .trial_before(self.service)
-            .filter(|_| !self.is_rolling_back());
+        let tried = self.state.trial_before(self.service).filter(|_| !self.is_rolling_back());
         let trial = tried.map(|it| format!("waiting for the trial of {}", it.spec.name));
         self.unmet_dependency.clone().or(trial)
     }
 
     /// Whether restarts wait for another service, regardless of a trial of this one.
     pub(crate) fn restart_obstacle(&self) -> bool {
-        let followed = self
-            .service
-            .spec
-            .depends_on
-            .iter()
-            .filter(|other| other.restart);
+        let followed = self.service.spec.depends_on.iter().filter(|other| other.restart);
         let mut followed = followed.filter_map(|other| self.state.service_by_name(&other.service));
         self.unmet_dependency.is_some()
             || followed.any(|other| self.state.trial_before(other).is_some())
@@ -221,10 +209,7 @@ impl<'s> ServiceContext<'s> {
 
     pub(crate) fn is_rolling_back(&self) -> bool {
         self.service.update_status.as_ref().is_some_and(|status| {
-            matches!(
-                status.state,
-                UpdateState::RollbackStarted | UpdateState::RollbackPaused
-            )
+            matches!(status.state, UpdateState::RollbackStarted | UpdateState::RollbackPaused)
         })
     }
 

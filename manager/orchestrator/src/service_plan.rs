@@ -62,11 +62,7 @@ impl TaskTemplate {
             spec: spec.task.clone(),
             spec_version: service.spec_version,
             node: None,
-            service_labels: if needs_labels {
-                spec.labels.clone()
-            } else {
-                Labels::new()
-            },
+            service_labels: if needs_labels { spec.labels.clone() } else { Labels::new() },
         }
     }
 
@@ -83,10 +79,7 @@ impl TaskTemplate {
     }
 
     pub(crate) fn on(self, node: NodeId) -> Self {
-        Self {
-            node: Some(node),
-            ..self
-        }
+        Self { node: Some(node), ..self }
     }
 }
 
@@ -111,12 +104,7 @@ impl SlotKey {
 
 impl<'a> ServicePlan<'a> {
     pub(crate) fn new(ids: &'a mut dyn RandomSource) -> Self {
-        Self {
-            ids,
-            groups: vec![],
-            service: None,
-            wakes: vec![],
-        }
+        Self { ids, groups: vec![], service: None, wakes: vec![] }
     }
 
     /// Adds a group of actions that belong together.
@@ -133,10 +121,7 @@ impl<'a> ServicePlan<'a> {
 
     /// Processes a slot again at `at`.
     pub(crate) fn wake_slot(&mut self, key: SlotKey, at: Timestamp) {
-        self.wakes.push(Timer {
-            slot: Some(key),
-            at,
-        });
+        self.wakes.push(Timer { slot: Some(key), at });
     }
 
     /// Returns the action that creates a task.
@@ -175,8 +160,5 @@ impl<'a> ServicePlan<'a> {
 
 /// Returns the action that sets a task's desired state.
 pub(crate) fn desire(task: &Task, desired: TaskState) -> Action {
-    Action::TaskDesired {
-        task: task.id,
-        desired,
-    }
+    Action::TaskDesired { task: task.id, desired }
 }

@@ -16,15 +16,11 @@ pub(crate) struct Slot<'s> {
 /// Groups the tasks of a service by slot.
 pub(crate) fn group<'s>(tasks: &[&'s Task]) -> BTreeMap<SlotKey, Slot<'s>> {
     let mut slots: BTreeMap<SlotKey, Slot<'s>> = BTreeMap::new();
-    for task in tasks
-        .iter()
-        .filter(|task| task.desired_state < TaskState::Remove)
-    {
+    for task in tasks.iter().filter(|task| task.desired_state < TaskState::Remove) {
         slots.entry(SlotKey::of(task)).or_default().tasks.push(task);
     }
     for slot in slots.values_mut() {
-        slot.tasks
-            .sort_by_key(|task| (task.meta.created_at, task.id));
+        slot.tasks.sort_by_key(|task| (task.meta.created_at, task.id));
     }
     slots
 }
@@ -42,9 +38,7 @@ impl<'s> Slot<'s> {
     /// The tasks that were created after `task`. They include those of an update or a trial that was rolled back.
     pub(crate) fn successors(&self, task: &Task) -> impl DoubleEndedIterator<Item = &'s Task> {
         let index = self.tasks.iter().position(|other| other.id == task.id);
-        self.tasks[index.map_or(self.tasks.len(), |it| it + 1)..]
-            .iter()
-            .copied()
+        self.tasks[index.map_or(self.tasks.len(), |it| it + 1)..].iter().copied()
     }
 
     /// The task that was created before `task`.
@@ -61,10 +55,7 @@ pub(crate) fn has_ended(task: &Task) -> bool {
 
 /// True if the task ended without being stopped, and its node did not fail.
 pub(crate) fn has_ended_on_its_own(task: &Task) -> bool {
-    matches!(
-        task.status.state,
-        TaskState::Complete | TaskState::Failed | TaskState::Rejected
-    )
+    matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
 }
 
 /// True if the task has ended although it should still run, and not because its machine has restarted.

@@ -62,24 +62,15 @@ fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
         let mut networks = working.flat_map(|spec| &spec.task.networks);
         state.check_network_removal(*id).is_err() || networks.any(|it| it.target.id() == Some(*id))
     };
-    let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) = stack
-        .leaving
-        .iter()
-        .filter(is_left)
-        .partition(|id| is_used(id));
+    let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) =
+        stack.leaving.iter().filter(is_left).partition(|id| is_used(id));
     let remove = |id| Action::Remove { id, version: None };
-    let mut actions: Vec<_> = unused
-        .into_iter()
-        .map(|id| remove(ObjectId::Network(id)))
-        .collect();
+    let mut actions: Vec<_> = unused.into_iter().map(|id| remove(ObjectId::Network(id))).collect();
     let is_removed = stack.previous.is_none() && stack.deployment.is_none();
     if leaving.is_empty() && (is_removed || is_empty) {
         actions.push(remove(ObjectId::Stack(stack.id)));
     } else if leaving.len() < stack.leaving.len() {
-        actions.push(Action::Update(Object::from(Stack {
-            leaving,
-            ..stack.clone()
-        })));
+        actions.push(Action::Update(Object::from(Stack { leaving, ..stack.clone() })));
     }
     actions
 }
@@ -159,10 +150,7 @@ mod tests {
             assert_eq!(fixture.plan(StackReaper::default()).0, [""; 0], "in use");
             fixture.apply(
                 at(1),
-                vec![Action::Remove {
-                    id: ObjectId::Service(SERVICE),
-                    version: None,
-                }],
+                vec![Action::Remove { id: ObjectId::Service(SERVICE), version: None }],
             );
             let mut rounds = 0;
             while fixture.state.stacks().next().is_some() {

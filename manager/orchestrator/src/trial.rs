@@ -32,8 +32,7 @@ pub(crate) fn plan(
     let [stable, candidates, withdrawn] =
         [Side::Stable, Side::Candidate, Side::Withdrawn].map(|side| {
             let all = tasks.iter().copied();
-            all.filter(|task| trial.side(task.spec_version) == side)
-                .collect::<Vec<_>>()
+            all.filter(|task| trial.side(task.spec_version) == side).collect::<Vec<_>>()
         });
     for task in withdrawn.iter().filter(|task| task.is_runnable()) {
         plan.add(vec![desire(task, TaskState::Shutdown)]);
@@ -45,10 +44,7 @@ pub(crate) fn plan(
     if trial.first_stable_version != Version::default() {
         // Once the former stable tasks are stopping, the present ones can use their spec versions.
         plan.service = plan.groups.is_empty().then(|| Service {
-            trial: Some(Trial {
-                first_stable_version: Version::default(),
-                ..trial
-            }),
+            trial: Some(Trial { first_stable_version: Version::default(), ..trial }),
             ..view.service.clone()
         });
         return;
@@ -69,14 +65,7 @@ pub(crate) fn plan(
         completed_at: Timestamp::default(),
         message,
     };
-    if react_to_failures(
-        view,
-        trial,
-        wanted,
-        &candidates,
-        &status(String::new()),
-        plan,
-    ) {
+    if react_to_failures(view, trial, wanted, &candidates, &status(String::new()), plan) {
         return;
     }
     let candidates = count(view, wanted, &candidates);
@@ -87,10 +76,8 @@ pub(crate) fn plan(
     let name = &view.service.spec.name;
     let status = Some(status(steps::describe(next, &steps, &candidates, name)));
     if next != trial || status != view.service.update_status {
-        plan.service = Some(Service {
-            trial: Some(next),
-            ..view.service.clone().with_status(status)
-        });
+        plan.service =
+            Some(Service { trial: Some(next), ..view.service.clone().with_status(status) });
     }
 }
 
@@ -117,43 +104,26 @@ fn react_to_failures(
             trial.requests.candidate
         );
         update::fail_because(view, status, &cause, plan);
-    } else if let Some(task) = candidates
-        .values()
-        .find_map(|slot| given_up(view, trial, slot))
-    {
+    } else if let Some(task) = candidates.values().find_map(|slot| given_up(view, trial, slot)) {
         // No step could end without it.
-        let message = format!(
-            "update paused, because task {} has ended and will not be restarted",
-            task.id
-        );
+        let message =
+            format!("update paused, because task {} has ended and will not be restarted", task.id);
         update::set_status(
             view,
-            UpdateStatus {
-                state: UpdateState::Paused,
-                message,
-                ..status.clone()
-            },
+            UpdateStatus { state: UpdateState::Paused, message, ..status.clone() },
             plan,
         );
     }
     // Unless it was rolled back.
     if let Some(service) = plan.service.as_mut().filter(|it| it.open_trial().is_some()) {
-        service.trial = Some(Trial {
-            state: TrialState::Paused,
-            share: 0,
-            ..trial
-        });
+        service.trial = Some(Trial { state: TrialState::Paused, share: 0, ..trial });
     }
     plan.service.is_some()
 }
 
 /// The verdict on the candidates of the present step, if their error rate is limited.
 fn verdict(view: &ServiceContext<'_>, trial: Trial) -> Option<Verdict> {
-    let limit = view
-        .service
-        .spec
-        .max_error_rate()
-        .filter(|_| trial.has_reached_step())?;
+    let limit = view.service.spec.max_error_rate().filter(|_| trial.has_reached_step())?;
     Some(trial.requests.verdict(limit))
 }
 
@@ -186,10 +156,7 @@ fn keep_candidates(
     live.retain(|_, slot| view.slot_state(slot) == SlotState::Live);
     let tasks: Vec<&Task> = live.values().flat_map(|slot| slot.tasks.clone()).collect();
     let mut service = view.service.clone();
-    if tasks
-        .iter()
-        .any(|task| task.is_runnable() && view.is_dirty(task))
-    {
+    if tasks.iter().any(|task| task.is_runnable() && view.is_dirty(task)) {
         service.spec.update_config.order = UpdateOrder::StartFirst;
     }
     let view = ServiceContext::new(view.state, &service, &tasks, view.now);
@@ -230,8 +197,7 @@ fn counts(trial: Trial, task: &Task) -> bool {
 
 /// The last candidate of a slot, if its restart policy allows no other.
 fn given_up<'s>(view: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
-    slot.newest()
-        .filter(|task| view.slot_state(slot) == SlotState::Dead && counts(trial, task))
+    slot.newest().filter(|task| view.slot_state(slot) == SlotState::Dead && counts(trial, task))
 }
 
 fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
@@ -241,10 +207,7 @@ fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
 
 fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
     slot.live().any(|task| {
-        view.runs(task)
-            && view
-                .node_of(task)
-                .is_some_and(|node| !node.status.is_unreachable)
+        view.runs(task) && view.node_of(task).is_some_and(|node| !node.status.is_unreachable)
     })
 }
 
@@ -277,9 +240,7 @@ fn end(
     // No visitor returns to the stable tasks, even if a candidate is missing.
     let has_switched = trial.share == 100 && candidates.values().any(|slot| runs(view, slot));
     for (key, replaced) in stable {
-        let stops = replaced
-            .live()
-            .map(|task| desire(task, TaskState::Shutdown));
+        let stops = replaced.live().map(|task| desire(task, TaskState::Shutdown));
         let stops: Vec<_> = stops.collect();
         match candidates.get(key) {
             _ if has_switched => plan.add(stops),

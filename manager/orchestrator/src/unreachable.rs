@@ -12,8 +12,7 @@ use crate::slot::Slot;
 pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
     let mode = view.service.spec.mode;
     let mut constraints = task.spec.placement.constraints.iter();
-    view.node_of(task)
-        .is_some_and(|node| node.status.is_unreachable)
+    view.node_of(task).is_some_and(|node| node.status.is_unreachable)
         && view.can_continue(task)
         && !mode.is_global()
         && !mode.is_job()
@@ -77,11 +76,7 @@ mod tests {
                 separated(never.task(slot(1)).task(failed.wanted(Shutdown))),
                 &[],
             ),
-            (
-                "down",
-                running().task(slot(1).on(2).is(Starting)).down(1),
-                &["1 shutdown"],
-            ),
+            ("down", running().task(slot(1).on(2).is(Starting)).down(1), &["1 shutdown"]),
             ("back", running().task(slot(1).on(2)), &["2 remove"]),
             (
                 "back after a reboot",
@@ -131,12 +126,7 @@ mod tests {
             (MountKind::Bind, "/srv", true, true),
             (MountKind::Tmpfs, "", false, true),
         ] {
-            let mount = Mount {
-                kind,
-                source: source.to_owned(),
-                read_only,
-                ..Mount::default()
-            };
+            let mount = Mount { kind, source: source.to_owned(), read_only, ..Mount::default() };
             let edit = |spec: &mut TaskSpec| spec.container.mounts = vec![mount.clone()];
             assert_eq!(is_replaced(&edit), expected, "{mount:?}");
         }

@@ -109,10 +109,7 @@ fn next_slots(
         plan.add(vec![Action::Rollout {
             service: view.service.id,
             version: view.service.meta.version,
-            rollout: Rollout {
-                working: Working::Previous,
-                ..view.service.rollout()
-            },
+            rollout: Rollout { working: Working::Previous, ..view.service.rollout() },
         }]);
     }
     let room = view.parallelism().saturating_sub(progress.busy);
@@ -155,10 +152,7 @@ fn needs_update(
 
 /// True if slots are being updated or monitored.
 pub(crate) fn is_open(update_state: Option<UpdateState>) -> bool {
-    matches!(
-        update_state,
-        Some(UpdateState::Updating | UpdateState::RollbackStarted)
-    )
+    matches!(update_state, Some(UpdateState::Updating | UpdateState::RollbackStarted))
 }
 
 /// Replaces the task of a slot according to the update order.
@@ -171,18 +165,13 @@ pub(crate) fn replace(
     let new_first = view.starts_new_first() || slot.live().any(|old| view.awaits_successor(old));
     let mut stopping = view.has_stopping(slot);
     let mut actions = Vec::new();
-    for task in slot
-        .live()
-        .filter(|task| !(new_first && (view.runs(task) || view.is_draining(task))))
+    for task in
+        slot.live().filter(|task| !(new_first && (view.runs(task) || view.is_draining(task))))
     {
         actions.push(desire(task, TaskState::Shutdown));
         stopping |= view.is_stopping(task);
     }
-    let desired = if stopping && !new_first {
-        TaskState::Ready
-    } else {
-        TaskState::Running
-    };
+    let desired = if stopping && !new_first { TaskState::Ready } else { TaskState::Running };
     let template = view.task_template();
     actions.push(plan.create(view.service, key, template, desired, view.now));
     plan.add(actions);
@@ -216,9 +205,7 @@ fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<
         previous.needs_other_tasks(&service.spec)
             && tasks.any(|task| view.runs(task) && task.spec == previous.task)
     };
-    service
-        .rollout
-        .is_some_and(|it| it.working == Working::Neither)
+    service.rollout.is_some_and(|it| it.working == Working::Neither)
         && service.present_deployment().replaced != Outcome::Failed
         && service.previous_spec.as_ref().is_some_and(runs)
 }
@@ -230,10 +217,7 @@ fn note_takeover(service: &Service, plan: &mut ServicePlan<'_>) {
         plan.add(vec![Action::Rollout {
             service: service.id,
             version: service.meta.version,
-            rollout: Rollout {
-                has_taken_over: true,
-                ..rollout
-            },
+            rollout: Rollout { has_taken_over: true, ..rollout },
         }]);
     }
 }
@@ -274,12 +258,8 @@ fn complete(
         }
         _ => message.to_owned(),
     };
-    let status = UpdateStatus {
-        state,
-        completed_at: view.now,
-        message,
-        started_at: status.started_at,
-    };
+    let status =
+        UpdateStatus { state, completed_at: view.now, message, started_at: status.started_at };
     let mut service = view.service.clone().with_status(Some(status));
     // Otherwise the update has proven nothing, and `Results` watches the tasks.
     if view.update_config().failure_action != FailureAction::Continue
@@ -289,10 +269,7 @@ fn complete(
         service.rollout = Some(service.rollout().succeeded());
     } else {
         let has_taken_over = has_taken_over(view.service, progress);
-        service.rollout = Some(Rollout {
-            has_taken_over,
-            ..service.rollout()
-        });
+        service.rollout = Some(Rollout { has_taken_over, ..service.rollout() });
     }
     plan.service = Some(service);
 }
@@ -311,14 +288,7 @@ fn report_waiting(
         (None, None) => base.to_owned(),
     };
     if message != status.message {
-        set_status(
-            view,
-            UpdateStatus {
-                message,
-                ..status.clone()
-            },
-            plan,
-        );
+        set_status(view, UpdateStatus { message, ..status.clone() }, plan);
     }
 }
 

@@ -49,12 +49,10 @@ fn actions(state: &State) -> Vec<Action> {
         return vec![];
     }
     let needed = store::without_delaying_raft(state.tasks_count(), || needed(state));
-    let secrets = state
-        .secrets()
-        .filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));
-    let configs = state
-        .configs()
-        .filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));
+    let secrets =
+        state.secrets().filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));
+    let configs =
+        state.configs().filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));
     secrets.chain(configs).map(Action::Update).collect()
 }
 
@@ -91,8 +89,7 @@ fn without_unneeded<Id: Copy + Into<ContentId>>(
 ) -> Option<Content<Id>> {
     let (id, newest) = (content.id.into(), content.newest());
     let mut kept = content.without_data();
-    kept.versions
-        .retain(|it| it.number == newest || needed.contains(&(id, it.number)));
+    kept.versions.retain(|it| it.number == newest || needed.contains(&(id, it.number)));
     (kept.versions.len() < content.versions.len()).then_some(kept)
 }
 
@@ -118,26 +115,19 @@ mod tests {
         let secret = Secret {
             id: SecretId::from_number(1),
             meta: Meta::default(),
-            spec: SecretSpec {
-                name: "db".into(),
-                ..SecretSpec::default()
-            },
+            spec: SecretSpec { name: "db".into(), ..SecretSpec::default() },
             versions: (1..=4).map(version).collect(),
         };
         let spec = |number: Option<u64>| {
-            let mut spec = types::ServiceSpec {
-                name: "web".into(),
-                ..types::ServiceSpec::default()
-            };
+            let mut spec =
+                types::ServiceSpec { name: "web".into(), ..types::ServiceSpec::default() };
             let container = &mut Arc::make_mut(&mut spec.task).container;
-            container
-                .secrets
-                .extend(number.map(|version| SecretReference {
-                    secret_id: SecretId::from_number(1),
-                    secret_name: "db".into(),
-                    version,
-                    target: ReferenceTarget::Env("DB".into()),
-                }));
+            container.secrets.extend(number.map(|version| SecretReference {
+                secret_id: SecretId::from_number(1),
+                secret_name: "db".into(),
+                version,
+                target: ReferenceTarget::Env("DB".into()),
+            }));
             spec
         };
         let service = types::Service {
@@ -167,10 +157,7 @@ mod tests {
             let mut state = state(used, previous);
             let actions = actions(&state);
             assert_eq!(actions.len(), 1);
-            let transaction = store::Transaction {
-                now: Timestamp(2),
-                actions,
-            };
+            let transaction = store::Transaction { now: Timestamp(2), actions };
             state.apply(Version { index: 2 }, &transaction).unwrap();
             let secret = state.secret(SecretId::from_number(1)).unwrap();
             let numbers: Vec<_> = secret.versions.iter().map(|it| it.number).collect();

@@ -29,10 +29,7 @@ impl WorkQueue {
     }
 
     pub(crate) fn mark_slot(&mut self, service: ServiceId, key: SlotKey) {
-        let scope = self
-            .due
-            .entry(service)
-            .or_insert_with(|| Scope::Slots(BTreeSet::new()));
+        let scope = self.due.entry(service).or_insert_with(|| Scope::Slots(BTreeSet::new()));
         match scope {
             Scope::Slots(slots) => {
                 slots.insert(key);
@@ -63,10 +60,7 @@ impl WorkQueue {
         let keys_of_timers: Vec<_> = match scope {
             Scope::Service => {
                 let all = (service, None)..=(service, Some(SlotKey::MAX));
-                self.by_key
-                    .range(all)
-                    .map(|(key_of_timer, _)| *key_of_timer)
-                    .collect()
+                self.by_key.range(all).map(|(key_of_timer, _)| *key_of_timer).collect()
             }
             Scope::Slots(keys) => keys.iter().map(|key| (service, Some(*key))).collect(),
         };
@@ -77,10 +71,7 @@ impl WorkQueue {
         }
         for wake in wakes {
             let key_of_timer = (service, wake.slot);
-            let earlier = self
-                .by_key
-                .get(&key_of_timer)
-                .filter(|known| **known <= wake.at);
+            let earlier = self.by_key.get(&key_of_timer).filter(|known| **known <= wake.at);
             if earlier.is_none() {
                 if let Some(later) = self.by_key.insert(key_of_timer, wake.at) {
                     self.by_time.remove(&(later, service, wake.slot));
@@ -114,19 +105,11 @@ mod tests {
     }
 
     fn slots(numbers: &[u64]) -> Scope {
-        Scope::Slots(
-            numbers
-                .iter()
-                .map(|number| SlotKey::Number(*number))
-                .collect(),
-        )
+        Scope::Slots(numbers.iter().map(|number| SlotKey::Number(*number)).collect())
     }
 
     fn wake(slot: Option<u64>, at: u64) -> Timer {
-        Timer {
-            slot: slot.map(SlotKey::Number),
-            at: secs(at),
-        }
+        Timer { slot: slot.map(SlotKey::Number), at: secs(at) }
     }
 
     #[test]
@@ -138,22 +121,14 @@ mod tests {
         queue.mark_service(B);
         queue.mark_slot(B, SlotKey::Number(2));
         let due = queue.take(secs(0));
-        assert_eq!(
-            due,
-            BTreeMap::from([(A, slots(&[1, 3])), (B, Scope::Service)])
-        );
+        assert_eq!(due, BTreeMap::from([(A, slots(&[1, 3])), (B, Scope::Service)]));
         assert!(queue.is_clear());
     }
 
     #[test]
     fn timers_remain_until_replaced() {
         let mut queue = WorkQueue::default();
-        let wakes = [
-            wake(None, 20),
-            wake(Some(1), 5),
-            wake(Some(2), 10),
-            wake(Some(2), 15),
-        ];
+        let wakes = [wake(None, 20), wake(Some(1), 5), wake(Some(2), 10), wake(Some(2), 15)];
         queue.set_alarms(A, &Scope::Service, &wakes);
         assert_eq!(queue.next_alarm(), Some(secs(5)));
         assert_eq!(queue.take(secs(4)), BTreeMap::new());
@@ -167,10 +142,6 @@ mod tests {
 
         queue.set_alarms(B, &Scope::Service, &[wake(Some(1), 40)]);
         queue.set_alarms(A, &Scope::Service, &[]);
-        assert_eq!(
-            queue.next_alarm(),
-            Some(secs(40)),
-            "timers of other services remain"
-        );
+        assert_eq!(queue.next_alarm(), Some(secs(40)), "timers of other services remain");
     }
 }

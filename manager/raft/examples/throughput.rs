@@ -31,8 +31,7 @@ impl StateMachine for Counter {
     }
 
     fn restore(&self, _: u64, data: &[u8]) -> Result<(), BoxError> {
-        self.0
-            .store(u64::from_be_bytes(data.try_into()?), Ordering::Relaxed);
+        self.0.store(u64::from_be_bytes(data.try_into()?), Ordering::Relaxed);
         Ok(())
     }
 }
@@ -62,17 +61,10 @@ async fn start(options: Options) -> Result<Member> {
     server.spawn(async move {
         let incoming =
             tonic::transport::server::TcpIncoming::from(listener).with_nodelay(Some(true));
-        let served = Server::builder()
-            .add_service(service)
-            .serve_with_incoming(incoming)
-            .await;
+        let served = Server::builder().add_service(service).serve_with_incoming(incoming).await;
         served.expect("serving on loopback does not fail");
     });
-    Ok(Member {
-        raft,
-        addr,
-        _server: server,
-    })
+    Ok(Member { raft, addr, _server: server })
 }
 
 async fn rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f64, Duration)> {
@@ -97,51 +89,33 @@ async fn rate(raft: &Raft, clients: usize, time: Duration) -> Result<(f64, Durat
     all.sort_unstable();
     #[expect(clippy::cast_precision_loss, reason = "a rate for people to read")]
     let per_second = all.len() as f64 / time.as_secs_f64();
-    Ok((
-        per_second,
-        all.get(all.len() * 99 / 100).copied().unwrap_or_default(),
-    ))
+    Ok((per_second, all.get(all.len() * 99 / 100).copied().unwrap_or_default()))
 }
 
 async fn rates(name: &str, raft: &Raft) -> Result<()> {
     for clients in [1, 8, 64] {
         let (per_second, p99) = rate(raft, clients, Duration::from_secs(3)).await?;
         println!("{name}_clients_{clients}: {per_second:.0} proposals/s");
-        println!(
-            "{name}_clients_{clients}_p99: {:.2} ms",
-            p99.as_secs_f64() * 1e3
-        );
+        println!("{name}_clients_{clients}_p99: {:.2} ms", p99.as_secs_f64() * 1e3);
     }
     Ok(())
 }
 
 fn resident_kib() -> Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status
-        .lines()
-        .find(|l| l.starts_with("RssAnon:"))
-        .context("no RssAnon")?;
-    Ok(line
-        .split_whitespace()
-        .nth(1)
-        .context("no number")?
-        .parse()?)
+    let line = status.lines().find(|l| l.starts_with("RssAnon:")).context("no RssAnon")?;
+    Ok(line.split_whitespace().nth(1).context("no number")?.parse()?)
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let temporary = tempfile::tempdir()?;
-    let dir = std::env::args()
-        .nth(1)
-        .map_or_else(|| temporary.path().to_owned(), PathBuf::from);
+    let dir = std::env::args().nth(1).map_or_else(|| temporary.path().to_owned(), PathBuf::from);
     let options = |id: u64| Options::new(dir.join(id.to_string()), id, DataKey::new([1; 32]));
     let before = resident_kib()?;
     let first = start(options(1)).await?;
     first.raft.bootstrap(&first.addr).await?;
-    println!(
-        "idle_memory: {} KiB",
-        resident_kib()?.saturating_sub(before)
-    );
+    println!("idle_memory: {} KiB", resident_kib()?.saturating_sub(before));
     rates("alone", &first.raft).await?;
     println!("memory_after_load: {} KiB", resident_kib()?);
 
@@ -149,10 +123,7 @@ async fn main() -> Result<()> {
     let started_at = Instant::now();
     let first = start(options(1)).await?;
     first.raft.propose(vec![1]).await?;
-    println!(
-        "restart_to_first_commit: {:.1} ms",
-        started_at.elapsed().as_secs_f64() * 1e3
-    );
+    println!("restart_to_first_commit: {:.1} ms", started_at.elapsed().as_secs_f64() * 1e3);
     first.raft.add_member(1, &first.addr).await?;
 
     let mut others = Vec::new();
@@ -170,10 +141,7 @@ async fn main() -> Result<()> {
     drop(first);
     // The first tries may be in doubt: their connection broke.
     while follower.raft.propose(vec![1]).await.is_err() {}
-    println!(
-        "failover_to_first_commit: {} ms",
-        started_at.elapsed().as_millis()
-    );
+    println!("failover_to_first_commit: {} ms", started_at.elapsed().as_millis());
     for member in others {
         member.raft.shutdown().await;
     }

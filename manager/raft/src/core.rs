@@ -132,9 +132,7 @@ impl Core {
         let started = shared.timeouts.clock.scope(Box::pin(starting)).await;
         let raft = started.map_err(|fatal| {
             // openraft only returns the error text; the state machine kept the error.
-            shared.take_fault().unwrap_or_else(|| Error::Failed {
-                reason: fatal.to_string(),
-            })
+            shared.take_fault().unwrap_or_else(|| Error::Failed { reason: fatal.to_string() })
         })?;
         Ok(Self { raft, shared })
     }
@@ -150,10 +148,7 @@ impl Core {
         let alone = move |state: &openraft::RaftState<TypeConfig>| {
             state.membership_state.effective().voter_ids().eq([me])
         };
-        self.raft
-            .with_raft_state(alone)
-            .await
-            .map_err(|e| failed(&e))
+        self.raft.with_raft_state(alone).await.map_err(|e| failed(&e))
     }
 
     /// Creates a group with this member.
@@ -161,20 +156,16 @@ impl Core {
         let members = BTreeMap::from([(self.shared.member_id(), BasicNode::new(addr))]);
         self.raft.initialize(members).await.map_err(|e| match e {
             RaftError::APIError(InitializeError::NotAllowed(_)) => Error::AlreadyInitialized,
-            RaftError::APIError(InitializeError::NotInMembers(e)) => Error::Failed {
-                reason: e.to_string(),
-            },
+            RaftError::APIError(InitializeError::NotInMembers(e)) => {
+                Error::Failed { reason: e.to_string() }
+            }
             RaftError::Fatal(fatal) => failed(&fatal),
         })
     }
 
     /// Starts an election. Only valid for a single voter.
     pub(crate) async fn elect(&self) -> Result<(), Error> {
-        self.raft
-            .trigger()
-            .elect(false)
-            .await
-            .map_err(|e| failed(&e))
+        self.raft.trigger().elect(false).await.map_err(|e| failed(&e))
     }
 
     /// Enables or disables openraft's timer, which starts elections.
@@ -240,11 +231,7 @@ impl Core {
 
     /// Requests that member `to` becomes the leader.
     pub(crate) async fn transfer_leader(&self, to: u64) -> Result<(), Error> {
-        self.raft
-            .trigger()
-            .transfer_leader(to)
-            .await
-            .map_err(|e| failed(&e))
+        self.raft.trigger().transfer_leader(to).await.map_err(|e| failed(&e))
     }
 
     /// Starts a snapshot unless one is in progress.
@@ -279,19 +266,16 @@ fn config(options: &Options) -> Result<Arc<Config>, Error> {
         backoff: "20ms 50ms 100ms ...500ms".to_owned(),
         ..Config::default()
     };
-    let config = config.validate().map_err(|e| Error::Options {
-        name: "election_min_ms",
-        reason: e.to_string(),
-    })?;
+    let config = config
+        .validate()
+        .map_err(|e| Error::Options { name: "election_min_ms", reason: e.to_string() })?;
     Ok(Arc::new(config))
 }
 
 fn failed(fatal: &Fatal<TypeConfig>) -> Error {
     match fatal {
         Fatal::Stopped => Error::Stopped,
-        Fatal::Panicked | Fatal::StorageError(_) => Error::Failed {
-            reason: fatal.to_string(),
-        },
+        Fatal::Panicked | Fatal::StorageError(_) => Error::Failed { reason: fatal.to_string() },
     }
 }
 
@@ -299,17 +283,11 @@ fn forward(forward: ForwardToLeader<TypeConfig>) -> CoreError {
     match forward.reason {
         ForwardReason::LeaseExpired => CoreError::NoQuorum,
         // During a leadership transfer the new leader is not known yet.
-        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => CoreError::NotLeader(
-            forward
-                .leader_id
-                .zip(forward.leader_node)
-                .map(|(id, node)| crate::Member {
-                    id,
-                    addr: node.addr,
-                    voter: true,
-                    reachable: true,
-                }),
-        ),
+        ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
+            CoreError::NotLeader(forward.leader_id.zip(forward.leader_node).map(|(id, node)| {
+                crate::Member { id, addr: node.addr, voter: true, reachable: true }
+            }))
+        }
     }
 }
 
@@ -334,7 +312,5 @@ pub(crate) async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, CoreError>>,
 ) -> Result<T, CoreError> {
-    tokio::time::timeout(timeout, work)
-        .await
-        .unwrap_or(Err(CoreError::Indeterminate))
+    tokio::time::timeout(timeout, work).await.unwrap_or(Err(CoreError::Indeterminate))
 }

@@ -66,11 +66,7 @@ pub enum Error {
     WrongKey { dir: PathBuf },
     /// A record on disk is corrupted; the crate's documentation describes the recovery.
     #[error("record {record} in {dir} is damaged: {reason}")]
-    Corrupt {
-        dir: PathBuf,
-        record: String,
-        reason: String,
-    },
+    Corrupt { dir: PathBuf, record: String, reason: String },
     /// A file has the format of a newer version. It is intact and must be kept.
     #[error(
         "the {record} in {dir} has format {found}, but this version of swarmd supports up to {known}: \
@@ -126,11 +122,7 @@ impl Error {
             | Self::Options { .. }
             | Self::Refused { .. } => Reason::Unspecified,
         };
-        pb::Refusal {
-            reason: reason.into(),
-            detail: self.to_string(),
-            leader: None,
-        }
+        pb::Refusal { reason: reason.into(), detail: self.to_string(), leader: None }
     }
 
     /// Converts the error of another manager. `subject` is the member ID it refers to, or 0.
@@ -139,26 +131,16 @@ impl Error {
         match refusal.reason() {
             Reason::NoLeader | Reason::NotLeader => Self::NoLeader,
             Reason::Indeterminate => Self::Indeterminate { waited_ms: 0 },
-            Reason::Timeout => Self::Timeout {
-                what: "the leader",
-                waited_ms: 0,
-            },
+            Reason::Timeout => Self::Timeout { what: "the leader", waited_ms: 0 },
             Reason::MemberRemoved => Self::MemberRemoved { id: subject },
             Reason::LastMember => Self::LastMember { id: subject },
-            Reason::QuorumLoss => Self::QuorumLoss {
-                id: subject,
-                reachable: 0,
-                quorum: 0,
-            },
+            Reason::QuorumLoss => Self::QuorumLoss { id: subject, reachable: 0, quorum: 0 },
             Reason::UnknownMember => Self::UnknownMember { id: subject },
-            Reason::Unreachable => Self::Unreachable {
-                addr: String::new(),
-                reason: refusal.detail,
-            },
+            Reason::Unreachable => {
+                Self::Unreachable { addr: String::new(), reason: refusal.detail }
+            }
             Reason::Unspecified | Reason::TooLarge | Reason::WrongMember | Reason::Stopped => {
-                Self::Refused {
-                    reason: refusal.detail,
-                }
+                Self::Refused { reason: refusal.detail }
             }
         }
     }

@@ -12,10 +12,7 @@ use crate::log::record::{Assembler, parse_entry_name};
 /// never panic.
 pub fn read_record(data: &[u8]) {
     let sealer = Sealer::new(&DataKey::new([7; 32]), &[DataKey::new([8; 32])]);
-    assert!(
-        sealer.open(b"l/", data).is_err(),
-        "random data is never valid"
-    );
+    assert!(sealer.open(b"l/", data).is_err(), "random data is never valid");
     let _name = parse_entry_name(data);
     // Decrypted content is untrusted too.
     if let Ok(entry) = pb::Entry::decode(data) {

@@ -75,11 +75,7 @@ impl Raft {
             tokio::task::spawn_blocking(move || open(&options, &keyring)).await
         };
         let opened = opened.map_err(|error| unopened(&options, &error))??;
-        let Opened {
-            recovered,
-            wal,
-            snapshots,
-        } = opened;
+        let Opened { recovered, wal, snapshots } = opened;
 
         let shared = Arc::new(SharedState::new(recovered.member_id, &options));
         let peers = Peers::new(dialer);
@@ -151,10 +147,7 @@ impl Raft {
         });
         if !leads.await {
             let waited_ms = u64::try_from(ALONE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
-            return Err(Error::Timeout {
-                what: "the first election",
-                waited_ms,
-            });
+            return Err(Error::Timeout { what: "the first election", waited_ms });
         }
         self.inner.wait_status(ALONE_TIMEOUT, |s| s.is_leader).await;
         self.inner.check_running()
@@ -223,17 +216,12 @@ impl Raft {
             older
         };
         inner.keyring.replace(Sealer::new(&key, &older));
-        let resealed = inner
-            .wal
-            .run(|done| Command::Reseal(Arc::clone(&progress), done))
-            .await;
+        let resealed = inner.wal.run(|done| Command::Reseal(Arc::clone(&progress), done)).await;
         resealed.map_err(failed_to("re-encrypt the log in", &inner.options.dir))?;
         let snapshots = inner.snapshots.clone();
         tokio::task::spawn_blocking(move || snapshots.reseal(&*progress))
             .await
-            .map_err(|e| Error::Failed {
-                reason: interrupted("re-encryption", &e),
-            })??;
+            .map_err(|e| Error::Failed { reason: interrupted("re-encryption", &e) })??;
         inner.keyring.replace(Sealer::new(&key, &[]));
         *inner.keys() = vec![key];
         Ok(())
@@ -273,11 +261,7 @@ impl Raft {
 
 /// Describes a failed blocking task without its panic message, which may contain a secret.
 pub(crate) fn interrupted(doing: &str, error: &tokio::task::JoinError) -> String {
-    let how = if error.is_panic() {
-        "panicked"
-    } else {
-        "was canceled"
-    };
+    let how = if error.is_panic() { "panicked" } else { "was canceled" };
     format!("{doing} {how}")
 }
 
@@ -291,9 +275,7 @@ fn unopened(options: &Options, error: &tokio::task::JoinError) -> Error {
             reason: "the log library panicked".to_owned(),
         };
     }
-    Error::Failed {
-        reason: interrupted("opening", error),
-    }
+    Error::Failed { reason: interrupted("opening", error) }
 }
 
 struct Opened {
@@ -317,36 +299,22 @@ fn open(options: &Options, keyring: &ActiveSealer) -> Result<Opened, Error> {
         ),
         None => (
             SnapshotFile::open(dir, keyring.clone())?,
-            Wal::spawn(
-                backend,
-                keyring.clone(),
-                &recovered,
-                Tail::open(dir, &recovered)?,
-            )
-            .map_err(failed_to("start a thread for the log in", dir))?,
+            Wal::spawn(backend, keyring.clone(), &recovered, Tail::open(dir, &recovered)?)
+                .map_err(failed_to("start a thread for the log in", dir))?,
         ),
     };
-    Ok(Opened {
-        recovered,
-        wal,
-        snapshots,
-    })
+    Ok(Opened { recovered, wal, snapshots })
 }
 
 impl Inner {
     fn keys(&self) -> std::sync::MutexGuard<'_, Vec<DataKey>> {
-        self.keys
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.keys.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Requests a snapshot when the log has grown by many bytes.
     fn spawn_compaction(&self) {
-        let (core, shared, token) = (
-            self.core.clone(),
-            Arc::clone(&self.shared),
-            self.token.clone(),
-        );
+        let (core, shared, token) =
+            (self.core.clone(), Arc::clone(&self.shared), self.token.clone());
         self.tasks.spawn(async move {
             loop {
                 tokio::select! {
@@ -376,18 +344,12 @@ impl Inner {
             return Err(Error::Stopped);
         }
         if *self.shared.evicted().borrow() {
-            return Err(Error::MemberRemoved {
-                id: self.shared.member_id(),
-            });
+            return Err(Error::MemberRemoved { id: self.shared.member_id() });
         }
         match &self.status.borrow().condition {
-            MemberState::Failed { reason } => Err(Error::Failed {
-                reason: reason.clone(),
-            }),
+            MemberState::Failed { reason } => Err(Error::Failed { reason: reason.clone() }),
             MemberState::Stopped => Err(Error::Stopped),
-            MemberState::Removed => Err(Error::MemberRemoved {
-                id: self.shared.member_id(),
-            }),
+            MemberState::Removed => Err(Error::MemberRemoved { id: self.shared.member_id() }),
             MemberState::Running => Ok(()),
         }
     }

@@ -62,9 +62,7 @@ pub(crate) trait Backend: Send {
     /// files.
     fn rewrite(&mut self, seal: &mut Seal<'_>, _progress: &ProgressHook) -> io::Result<()> {
         let mut copies = rewrite::Batches::default();
-        self.scan(b"", &mut |name, value| {
-            copies.push(name, seal(name, value)?)
-        })?;
+        self.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
         for ops in copies.0 {
             self.commit(ops, Durability::Now)?;
         }
@@ -85,9 +83,7 @@ pub(crate) fn open(dir: &Path) -> Result<Box<dyn Backend>, Error> {
 fn lock(dir: &Path) -> Result<File, Error> {
     let path = dir.join("lock");
     let file = files::lock(&path).map_err(failed_to("lock", &path))?;
-    file.ok_or_else(|| Error::InUse {
-        dir: dir.to_owned(),
-    })
+    file.ok_or_else(|| Error::InUse { dir: dir.to_owned() })
 }
 
 /// Creates `dir` with mode 0700, or changes its mode.

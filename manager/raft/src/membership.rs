@@ -58,11 +58,7 @@ pub(crate) fn plan_removal(members: &[Member], id: u64, removed: bool) -> Result
     let reachable = remaining().filter(|m| m.reachable).count();
     let quorum = voters / 2 + 1;
     if reachable < quorum {
-        return Err(Error::QuorumLoss {
-            id,
-            reachable,
-            quorum,
-        });
+        return Err(Error::QuorumLoss { id, reachable, quorum });
     }
     Ok(Removal::Voter)
 }
@@ -89,9 +85,7 @@ mod tests {
         let refused = |shape, id| match plan_removal(&members(shape), id, false) {
             Ok(removal) => format!("{removal:?}"),
             Err(Error::LastMember { .. }) => "last".to_owned(),
-            Err(Error::QuorumLoss {
-                reachable, quorum, ..
-            }) => format!("{reachable}<{quorum}"),
+            Err(Error::QuorumLoss { reachable, quorum, .. }) => format!("{reachable}<{quorum}"),
             Err(other) => panic!("{other}"),
         };
         for (shape, id, expected) in [
@@ -116,10 +110,7 @@ mod tests {
 
     #[test]
     fn removal_is_idempotent_and_rejects_unknown_members() {
-        assert_eq!(
-            plan_removal(&members("VV"), 9, true).unwrap(),
-            Removal::Nothing
-        );
+        assert_eq!(plan_removal(&members("VV"), 9, true).unwrap(), Removal::Nothing);
         assert!(matches!(
             plan_removal(&members("VV"), 9, false),
             Err(Error::UnknownMember { id: 9 })

@@ -70,19 +70,11 @@ impl Options {
     /// Default options for a member without a directory.
     #[must_use]
     pub fn in_memory(disk: MemoryDisk, member_id: u64, key: DataKey) -> Self {
-        Self {
-            disk: Some(disk),
-            ..Self::new(PathBuf::from("memory"), member_id, key)
-        }
+        Self { disk: Some(disk), ..Self::new(PathBuf::from("memory"), member_id, key) }
     }
 
     pub(crate) fn check(&self) -> Result<(), Error> {
-        let refuse = |name, reason: &str| {
-            Err(Error::Options {
-                name,
-                reason: reason.to_owned(),
-            })
-        };
+        let refuse = |name, reason: &str| Err(Error::Options { name, reason: reason.to_owned() });
         if self.member_id == 0 {
             return refuse("member_id", "must not be zero");
         }

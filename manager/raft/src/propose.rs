@@ -53,10 +53,7 @@ impl Raft {
     pub async fn propose(&self, data: Vec<u8>) -> Result<Committed, Error> {
         let max_bytes = self.inner.options.proposal_bytes_max;
         if data.len() > max_bytes {
-            return Err(Error::TooLarge {
-                size_bytes: data.len(),
-                max_bytes,
-            });
+            return Err(Error::TooLarge { size_bytes: data.len(), max_bytes });
         }
         let data = Bytes::from(data);
         let inner = &self.inner;
@@ -80,27 +77,20 @@ impl Raft {
         let max_bytes = inner.options.proposal_bytes_max;
         let size_bytes = data.len();
         if size_bytes > max_bytes {
-            return Err(Error::TooLarge {
-                size_bytes,
-                max_bytes,
-            });
+            return Err(Error::TooLarge { size_bytes, max_bytes });
         }
         let _in_progress = inner.proposals.token();
         inner.check_running()?;
         let total = Duration::from_millis(inner.options.proposal_timeout_ms);
         let started = Instant::now();
         match inner.write(Bytes::from(data), total).await {
-            Ok(written) => Ok(Committed {
-                index: written.index,
-                response: written.response,
-            }),
+            Ok(written) => Ok(Committed { index: written.index, response: written.response }),
             Err(CoreError::NotLeader(_) | CoreError::NoQuorum | CoreError::InProgress) => {
                 Err(Error::NoLeader)
             }
-            Err(CoreError::Indeterminate) => Err(with_waited(
-                Error::Indeterminate { waited_ms: 0 },
-                started.elapsed(),
-            )),
+            Err(CoreError::Indeterminate) => {
+                Err(with_waited(Error::Indeterminate { waited_ms: 0 }, started.elapsed()))
+            }
             Err(CoreError::Invalid(reason)) => Err(Error::Refused { reason }),
             Err(CoreError::Failed(reason)) => Err(Error::Failed { reason }),
         }
@@ -111,13 +101,8 @@ impl Raft {
     #[boxed::future]
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let inner = &self.inner;
-        let timeout = Error::Timeout {
-            what: "the read barrier",
-            waited_ms: 0,
-        };
-        inner
-            .try_until_led(timeout, |left| inner.try_read(left))
-            .await
+        let timeout = Error::Timeout { what: "the read barrier", waited_ms: 0 };
+        inner.try_until_led(timeout, |left| inner.try_read(left)).await
     }
 }
 
@@ -240,10 +225,7 @@ impl Inner {
     /// Returns `grace` after another member than `leader` has become the leader.
     async fn superseded(&self, leader: u64, grace: Duration) {
         let mut status = self.status.clone();
-        let other = status
-            .wait_for(|s| s.leader.is_some_and(|id| id != leader))
-            .await
-            .is_ok();
+        let other = status.wait_for(|s| s.leader.is_some_and(|id| id != leader)).await.is_ok();
         if !other {
             std::future::pending::<()>().await;
         }
@@ -252,10 +234,9 @@ impl Inner {
 
     async fn try_propose(&self, data: Bytes, left: Duration) -> Try<Committed> {
         match self.write(data.clone(), left).await {
-            Ok(written) => Try::Done(Committed {
-                index: written.index,
-                response: written.response,
-            }),
+            Ok(written) => {
+                Try::Done(Committed { index: written.index, response: written.response })
+            }
             Err(CoreError::NotLeader(Some(leader))) if leader.id != self.shared.member_id() => {
                 self.forward_proposal(&leader, data, left).await
             }
@@ -270,10 +251,7 @@ impl Inner {
         left: Duration,
     ) -> Try<Committed> {
         let deadline = Instant::now() + left;
-        let request = pb::ProposeRequest {
-            data: data.into(),
-            timeout_ms: forward_ms(left),
-        };
+        let request = pb::ProposeRequest { data: data.into(), timeout_ms: forward_ms(left) };
         // Connect first: errors before a request was sent can be retried safely.
         let connected = tokio::select! {
             connected = self.peers.client(&leader.addr, Lane::Entries) => connected,
@@ -282,11 +260,9 @@ impl Inner {
         if let Err(error) = connected {
             return self.call_failed(error, leader.id);
         }
-        let call = self
-            .peers
-            .call(&leader.addr, Lane::Entries, left, |mut client| async move {
-                client.propose(request).await
-            });
+        let call = self.peers.call(&leader.addr, Lane::Entries, left, |mut client| async move {
+            client.propose(request).await
+        });
         let answered = tokio::select! {
             answered = call => answered,
             () = self.superseded(leader.id, SUPERSEDED_GRACE) => {
@@ -305,10 +281,7 @@ impl Inner {
         if !self.wait_applied(committed.index, deadline).await {
             return Try::Failed(Error::Indeterminate { waited_ms: 0 });
         }
-        Try::Done(Committed {
-            index: committed.index,
-            response: committed.response,
-        })
+        Try::Done(Committed { index: committed.index, response: committed.response })
     }
 
     async fn try_read(&self, left: Duration) -> Try<()> {
@@ -322,14 +295,10 @@ impl Inner {
             Err(CoreError::Indeterminate) => return Try::Again(None),
             Err(declined) => return declined_try(declined),
         };
-        let request = pb::ReadIndexRequest {
-            timeout_ms: forward_ms(left),
-        };
-        let call = self
-            .peers
-            .call(&leader.addr, Lane::Control, left, |mut client| async move {
-                client.read_index(request).await
-            });
+        let request = pb::ReadIndexRequest { timeout_ms: forward_ms(left) };
+        let call = self.peers.call(&leader.addr, Lane::Control, left, |mut client| async move {
+            client.read_index(request).await
+        });
         let answered = tokio::select! {
             answered = call => answered,
             () = self.superseded(leader.id, Duration::ZERO) => return Try::Again(Some(leader.id)),
@@ -340,10 +309,7 @@ impl Inner {
                 if self.wait_applied(index, deadline).await {
                     return Try::Done(());
                 }
-                Try::Failed(Error::Timeout {
-                    what: "applying committed entries",
-                    waited_ms: 0,
-                })
+                Try::Failed(Error::Timeout { what: "applying committed entries", waited_ms: 0 })
             }
             Ok(Some(pb::read_index_response::Outcome::Refusal(refusal))) => {
                 refused_try(refusal, leader.id)
@@ -372,14 +338,12 @@ impl Inner {
             CallError::Connect { .. } => Try::Again(Some(leader)),
             CallError::Removed { .. } => {
                 self.shared.evict();
-                Try::Failed(Error::MemberRemoved {
-                    id: self.shared.member_id(),
-                })
+                Try::Failed(Error::MemberRemoved { id: self.shared.member_id() })
             }
             // The state of the other manager can be old, so this member continues.
-            CallError::Denied { .. } => Try::Failed(Error::MemberRemoved {
-                id: self.shared.member_id(),
-            }),
+            CallError::Denied { .. } => {
+                Try::Failed(Error::MemberRemoved { id: self.shared.member_id() })
+            }
             CallError::Timeout { .. } | CallError::Broken { .. } => {
                 tracing::debug!(%error, "no response to forwarded proposal");
                 Try::Failed(Error::Indeterminate { waited_ms: 0 })
@@ -396,11 +360,7 @@ impl Inner {
         let size_bytes = data.len();
         let max_bytes = self.options.proposal_bytes_max;
         if size_bytes > max_bytes {
-            return Err(Error::TooLarge {
-                size_bytes,
-                max_bytes,
-            }
-            .to_refusal());
+            return Err(Error::TooLarge { size_bytes, max_bytes }.to_refusal());
         }
         if let Err(error) = self.state_machine.check(&data) {
             return Err(pb::Refusal {
@@ -415,10 +375,7 @@ impl Inner {
             return Err(Error::Stopped.to_refusal());
         }
         match self.write(data, self.bounded(timeout)).await {
-            Ok(written) => Ok(Committed {
-                index: written.index,
-                response: written.response,
-            }),
+            Ok(written) => Ok(Committed { index: written.index, response: written.response }),
             Err(declined) => Err(declined_refusal(declined)),
         }
     }

@@ -82,11 +82,7 @@ pub async fn create_group(
             return Err(Error::AlreadyInitialized);
         }
         let id = files.recovered.member_id;
-        let last = pb::LogId {
-            term: 1,
-            leader: id,
-            index: seed.index,
-        };
+        let last = pb::LogId { term: 1, leader: id, index: seed.index };
         let header = pb::SnapshotHeader {
             last_log_id: Some(last),
             membership: Some(pb::StoredMembership {
@@ -122,9 +118,7 @@ impl Raft {
 
 async fn blocking(work: impl FnOnce() -> Result<(), Error> + Send + 'static) -> Result<(), Error> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Error::Failed {
-        reason: interrupted("writing the new group", &error),
-    })?
+    done.map_err(|error| Error::Failed { reason: interrupted("writing the new group", &error) })?
 }
 
 /// Files of a stopped member.
@@ -153,13 +147,7 @@ impl Files {
             Some(disk) => SnapshotFile::in_memory(disk, keyring)?,
             None => SnapshotFile::open(dir, keyring)?,
         };
-        Ok(Self {
-            options,
-            sealer,
-            backend,
-            snapshots,
-            recovered,
-        })
+        Ok(Self { options, sealer, backend, snapshots, recovered })
     }
 
     /// The last entries of the log and the snapshot.
@@ -195,25 +183,14 @@ impl Files {
         let id = self.recovered.member_id;
         let voted = self.recovered.vote.map_or(0, |vote| vote.term);
         let term = voted.max(last.term) + 1;
-        let payloads = [
-            Payload::Membership(alone(id, addr)),
-            Payload::Data(first(id)),
-        ];
-        let vote = pb::Vote {
-            term: term + 1,
-            candidate: id,
-            committed: false,
-        };
+        let payloads = [Payload::Membership(alone(id, addr)), Payload::Data(first(id))];
+        let vote = pb::Vote { term: term + 1, candidate: id, committed: false };
         let value_bytes_max = self.backend.value_bytes_max();
         let write = || {
             let mut ops = ops;
             for (index, payload) in (last.index + 1..).zip(payloads) {
                 let entry = pb::Entry {
-                    log_id: Some(pb::LogId {
-                        term,
-                        leader: id,
-                        index,
-                    }),
+                    log_id: Some(pb::LogId { term, leader: id, index }),
                     payload: Some(payload),
                 };
                 let encoded = entry.encode_to_vec();

@@ -50,10 +50,7 @@ enum StateBytes {
 
 impl Snapshot {
     pub(crate) fn in_memory(header: pb::SnapshotHeader, state: Vec<u8>) -> Self {
-        Self {
-            header,
-            state: StateBytes::Memory(Arc::new(state)),
-        }
+        Self { header, state: StateBytes::Memory(Arc::new(state)) }
     }
 
     /// Size of a state that is not yet in a file.
@@ -98,12 +95,7 @@ impl SnapshotFile {
         disk: Option<AttachedDisk>,
         keyring: ActiveSealer,
     ) -> Result<Self, Error> {
-        let this = Self {
-            dir,
-            disk,
-            keyring,
-            current: Arc::default(),
-        };
+        let this = Self { dir, disk, keyring, current: Arc::default() };
         *this.lock() = this.read_header()?;
         Ok(this)
     }
@@ -204,12 +196,7 @@ impl SnapshotFile {
             return Ok(());
         };
         let state = self.state(&image)?;
-        self.replace(
-            &mut current,
-            image.header,
-            Arc::unwrap_or_clone(state),
-            progress,
-        )?;
+        self.replace(&mut current, image.header, Arc::unwrap_or_clone(state), progress)?;
         progress("the directory of the snapshot was synced");
         Ok(())
     }
@@ -254,10 +241,7 @@ impl SnapshotFile {
         if self.disk.is_none() {
             sync_dir(&self.dir)?;
         }
-        let image = Snapshot {
-            header,
-            state: StateBytes::File(Arc::new(Mutex::new(file))),
-        };
+        let image = Snapshot { header, state: StateBytes::File(Arc::new(Mutex::new(file))) };
         *current = Some(image.clone());
         Ok(image)
     }
@@ -275,8 +259,7 @@ impl SnapshotFile {
             return Ok(None);
         };
         let mut start = [0; 12];
-        file.read_exact(&mut start)
-            .map_err(|_| self.corrupt("the file is too short"))?;
+        file.read_exact(&mut start).map_err(|_| self.corrupt("the file is too short"))?;
         let (magic, length) = start.split_at(8);
         if magic != MAGIC {
             return Err(self.unknown_format(magic));
@@ -286,8 +269,7 @@ impl SnapshotFile {
             return Err(self.corrupt("the header is too long"));
         }
         let mut sealed = vec![0; length as usize];
-        file.read_exact(&mut sealed)
-            .map_err(|_| self.corrupt("the file is too short"))?;
+        file.read_exact(&mut sealed).map_err(|_| self.corrupt("the file is too short"))?;
         let plain = self
             .keyring
             .sealer()
@@ -295,10 +277,7 @@ impl SnapshotFile {
             .map_err(|e| self.corrupt(e.to_string()))?;
         let header = pb::SnapshotHeader::decode(plain.as_slice())
             .map_err(|e| self.corrupt(e.to_string()))?;
-        Ok(Some(Snapshot {
-            header,
-            state: StateBytes::File(Arc::new(Mutex::new(file))),
-        }))
+        Ok(Some(Snapshot { header, state: StateBytes::File(Arc::new(Mutex::new(file))) }))
     }
 
     /// Opens the file of the next snapshot, which keeps its allocated space.
@@ -318,22 +297,15 @@ impl SnapshotFile {
             _ => None,
         };
         match (format(magic), format(MAGIC)) {
-            (Some(found), Some(known)) if found > known => Error::Newer {
-                dir: self.dir.clone(),
-                record: "Raft snapshot",
-                found,
-                known,
-            },
+            (Some(found), Some(known)) if found > known => {
+                Error::Newer { dir: self.dir.clone(), record: "Raft snapshot", found, known }
+            }
             _ => self.corrupt("the file is not a snapshot"),
         }
     }
 
     fn corrupt(&self, reason: impl Into<String>) -> Error {
-        Error::Corrupt {
-            dir: self.dir.clone(),
-            record: FILE.to_owned(),
-            reason: reason.into(),
-        }
+        Error::Corrupt { dir: self.dir.clone(), record: FILE.to_owned(), reason: reason.into() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
@@ -360,16 +332,8 @@ mod tests {
     }
 
     fn header(index: u64) -> pb::SnapshotHeader {
-        let last_log_id = Some(pb::LogId {
-            term: 1,
-            leader: 2,
-            index,
-        });
-        pb::SnapshotHeader {
-            last_log_id,
-            removed: vec![5],
-            ..Default::default()
-        }
+        let last_log_id = Some(pb::LogId { term: 1, leader: 2, index });
+        pb::SnapshotHeader { last_log_id, removed: vec![5], ..Default::default() }
     }
 
     #[test]
@@ -379,21 +343,11 @@ mod tests {
         assert!(file.current().is_none());
         let first = file.write(header(10), b"first".to_vec()).unwrap();
         file.write(header(20), b"second".to_vec()).unwrap();
-        assert_eq!(
-            *file.state(&first).unwrap(),
-            b"first",
-            "still open for its sender"
-        );
+        assert_eq!(*file.state(&first).unwrap(), b"first", "still open for its sender");
 
         let again = SnapshotFile::open(dir.path(), keyring(1)).unwrap();
         let current = again.current().unwrap();
-        assert_eq!(
-            current.header,
-            pb::SnapshotHeader {
-                size_bytes: 6,
-                ..header(20)
-            }
-        );
+        assert_eq!(current.header, pb::SnapshotHeader { size_bytes: 6, ..header(20) });
         assert_eq!(*again.state(&current).unwrap(), b"second");
         assert!(again.holds(&current) && !again.holds(&first));
     }
@@ -423,16 +377,10 @@ mod tests {
     #[test]
     fn every_modified_byte_is_detected() {
         let dir = tempfile::tempdir().unwrap();
-        SnapshotFile::open(dir.path(), keyring(1))
-            .unwrap()
-            .write(header(1), vec![7; 40])
-            .unwrap();
+        SnapshotFile::open(dir.path(), keyring(1)).unwrap().write(header(1), vec![7; 40]).unwrap();
         let path = dir.path().join(FILE);
         let good = std::fs::read(&path).unwrap();
-        assert!(
-            !good.windows(8).any(|w| w == [7; 8]),
-            "the state is not encrypted"
-        );
+        assert!(!good.windows(8).any(|w| w == [7; 8]), "the state is not encrypted");
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 1;
@@ -445,10 +393,7 @@ mod tests {
             std::fs::write(&path, &good[..length]).unwrap();
             let opened = SnapshotFile::open(dir.path(), keyring(1))
                 .and_then(|f| f.state(&f.current().expect("the file exists")));
-            assert!(
-                matches!(opened, Err(Error::Corrupt { .. })),
-                "{length} bytes"
-            );
+            assert!(matches!(opened, Err(Error::Corrupt { .. })), "{length} bytes");
         }
     }
 
@@ -461,15 +406,9 @@ mod tests {
         assert!(!dir.path().join(TMP).exists());
         file.write(header(3), b"state".to_vec()).unwrap();
 
-        keys.replace(Sealer::new(
-            &DataKey::new([2; 32]),
-            &[DataKey::new([1; 32])],
-        ));
+        keys.replace(Sealer::new(&DataKey::new([2; 32]), &[DataKey::new([1; 32])]));
         file.reseal(&|_| ()).unwrap();
-        assert!(
-            SnapshotFile::open(dir.path(), keyring(1)).is_err(),
-            "the old key still opens it"
-        );
+        assert!(SnapshotFile::open(dir.path(), keyring(1)).is_err(), "the old key still opens it");
         let again = SnapshotFile::open(dir.path(), keyring(2)).unwrap();
         assert_eq!(*again.state(&again.current().unwrap()).unwrap(), b"state");
     }

@@ -73,9 +73,6 @@ impl Status {
     /// Address of the leader, if there is one.
     pub fn leader_addr(&self) -> Option<&str> {
         let leader = self.leader?;
-        self.members
-            .iter()
-            .find(|m| m.id == leader)
-            .map(|m| m.addr.as_str())
+        self.members.iter().find(|m| m.id == leader).map(|m| m.addr.as_str())
     }
 }

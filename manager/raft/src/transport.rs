@@ -110,11 +110,7 @@ impl Connection {
 
 impl Peers {
     pub(crate) fn new(dialer: Arc<dyn Dialer>) -> Self {
-        Self {
-            dialer,
-            channels: Arc::default(),
-            calls: TaskTracker::new(),
-        }
+        Self { dialer, channels: Arc::default(), calls: TaskTracker::new() }
     }
 
     /// Returns a client for the member at `addr`, with an existing or a new connection.
@@ -170,11 +166,7 @@ impl Peers {
                 Err(_) => Err(format!("no connection within {CONNECT_TIMEOUT:?}")),
             }
         };
-        Connection {
-            channel: channel.boxed().shared(),
-            began_at: Instant::now(),
-            generation,
-        }
+        Connection { channel: channel.boxed().shared(), began_at: Instant::now(), generation }
     }
 
     /// Drops a connection after failed calls, so that the next call connects again. A running
@@ -182,10 +174,7 @@ impl Peers {
     pub(crate) fn forget(&self, addr: &str, lane: Lane) {
         let mut connections = self.lock();
         let key = (addr.to_owned(), lane);
-        if connections
-            .get(&key)
-            .is_some_and(|it| it.channel.peek().is_some())
-        {
+        if connections.get(&key).is_some_and(|it| it.channel.peek().is_some()) {
             connections.remove(&key);
         }
     }
@@ -203,18 +192,13 @@ impl Peers {
     {
         let whole = async {
             let client = self.client(addr, lane).await?;
-            call(client)
-                .await
-                .map_err(|status| self.failed(addr, lane, &status))
+            call(client).await.map_err(|status| self.failed(addr, lane, &status))
         };
         match tokio::time::timeout(timeout, whole).await {
             Ok(outcome) => outcome.map(tonic::Response::into_inner),
             Err(_) => {
                 self.forget(addr, lane);
-                Err(CallError::Timeout {
-                    addr: addr.to_owned(),
-                    waited: timeout,
-                })
+                Err(CallError::Timeout { addr: addr.to_owned(), waited: timeout })
             }
         }
     }
@@ -222,11 +206,7 @@ impl Peers {
     /// Converts the status of a failed call, and drops the connection if it is the cause.
     pub(crate) fn failed(&self, addr: &str, lane: Lane, status: &tonic::Status) -> CallError {
         let addr = addr.to_owned();
-        if status
-            .metadata()
-            .get(REFUSAL)
-            .is_some_and(|r| r.as_bytes() == REMOVED.as_bytes())
-        {
+        if status.metadata().get(REFUSAL).is_some_and(|r| r.as_bytes() == REMOVED.as_bytes()) {
             return CallError::Removed { addr };
         }
         let reason = failure::chain(status);
@@ -253,10 +233,7 @@ impl Peers {
 /// The status for a removed peer.
 pub(crate) fn removed_status() -> tonic::Status {
     let mut status = tonic::Status::failed_precondition("member was removed from the group");
-    status.metadata_mut().insert(
-        REFUSAL,
-        tonic::metadata::MetadataValue::from_static(REMOVED),
-    );
+    status.metadata_mut().insert(REFUSAL, tonic::metadata::MetadataValue::from_static(REMOVED));
     status
 }
 
@@ -274,10 +251,7 @@ fn is_connect_error(status: &tonic::Status) -> bool {
 
 /// Creates the protobuf message of a member.
 pub(crate) fn member(id: u64, addr: &str) -> pb::Member {
-    pb::Member {
-        id,
-        addr: addr.to_owned(),
-    }
+    pb::Member { id, addr: addr.to_owned() }
 }
 
 #[cfg(test)]

@@ -92,11 +92,7 @@ async fn propose(raft: &Raft, numbers: std::ops::Range<u64>) {
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap()
+    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
 /// Runs `test` in an empty directory.
@@ -104,9 +100,7 @@ fn in_directory<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf) ->
     let dir = tempfile::tempdir().unwrap();
     let test = test(dir.path().to_owned());
     runtime().block_on(async {
-        tokio::time::timeout(Duration::from_secs(60), test)
-            .await
-            .expect("the test hangs");
+        tokio::time::timeout(Duration::from_secs(60), test).await.expect("the test hangs");
     });
 }
 
@@ -207,10 +201,7 @@ fn only_the_rotated_key_opens_the_log() {
         raft.shutdown().await;
 
         let refused = start(old.clone()).await.err();
-        assert!(
-            matches!(refused, Some(Error::WrongKey { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Some(Error::WrongKey { .. })), "{refused:?}");
         let mut new = old.clone();
         new.key = new_key.clone();
         let (raft, numbers) = start(new).await.unwrap();
@@ -267,9 +258,7 @@ fn member_starts_after_crash_during_key_rotation() {
             }
         };
         let new_key = DataKey::new([2; 32]);
-        raft.rotate_key_with_progress(new_key.clone(), Arc::new(progress))
-            .await
-            .unwrap();
+        raft.rotate_key_with_progress(new_key.clone(), Arc::new(progress)).await.unwrap();
         raft.shutdown().await;
 
         let crashes = crashes.lock().unwrap().clone();
@@ -354,10 +343,7 @@ fn damaged_snapshot_is_reported() {
             other => panic!("{other:?}"),
         }
         // Nothing was changed: the error repeats, and the files are not locked.
-        assert!(matches!(
-            start(options).await.err(),
-            Some(Error::Corrupt { .. })
-        ));
+        assert!(matches!(start(options).await.err(), Some(Error::Corrupt { .. })));
     });
 }
 
@@ -406,19 +392,9 @@ fn full_disk_stops_member_without_data_loss() {
         let mut status = raft.status();
         let failed = status.wait_for(|s| matches!(s.condition, MemberState::Failed { .. }));
         let failed = tokio::time::timeout(Duration::from_secs(10), failed).await;
-        let failed = failed
-            .expect("the failure is reported")
-            .unwrap()
-            .condition
-            .clone();
-        assert!(
-            format!("{failed:?}").contains("No space left on device"),
-            "{failed:?}"
-        );
-        assert!(matches!(
-            raft.propose(vec![0; 8]).await,
-            Err(Error::Failed { .. })
-        ));
+        let failed = failed.expect("the failure is reported").unwrap().condition.clone();
+        assert!(format!("{failed:?}").contains("No space left on device"), "{failed:?}");
+        assert!(matches!(raft.propose(vec![0; 8]).await, Err(Error::Failed { .. })));
         assert!(numbers.all().len() as u64 >= acked);
         raft.shutdown().await;
 
@@ -482,11 +458,7 @@ fn acknowledged_writes_survive_a_kill() {
     // Different positions in the snapshot and purge cycle.
     for (round, writes) in [37, 150, 1, 263, 90, 411, 120, 8].into_iter().enumerate() {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args([
-                "--exact",
-                "child_process_that_writes_until_killed",
-                "--nocapture",
-            ])
+            .args(["--exact", "child_process_that_writes_until_killed", "--nocapture"])
             .env(CHILD_DIR, dir.path())
             .stdout(std::process::Stdio::piped())
             .spawn()
@@ -496,8 +468,7 @@ fn acknowledged_writes_survive_a_kill() {
         for line in lines {
             let line = line.unwrap();
             let number = |prefix: &str| -> Option<u64> {
-                line.split_once(prefix)
-                    .and_then(|(_, n)| n.trim().parse().ok())
+                line.split_once(prefix).and_then(|(_, n)| n.trim().parse().ok())
             };
             if let Some(found) = number("found ") {
                 let expected = acked.map_or(0, |n| n + 1);

@@ -31,9 +31,7 @@ impl Copies<'_> {
         let recovered_at = Some(self.recovered_at())
             .filter(|at| at.is_set() && waits_since.since(*at) < RECOVERY_EFFECT_MAX);
         let since = recovered_at.map_or(waits_since, |at| at.min(waits_since));
-        let imports = self
-            .described()
-            .map(|(node, copy)| (copy.imported_at, node.id));
+        let imports = self.described().map(|(node, copy)| (copy.imported_at, node.id));
         let latest = imports.filter(|(at, _)| *at > since).max();
         latest.map(|(_, node)| node)
     }
@@ -126,9 +124,7 @@ impl Copies<'_> {
             return 1;
         }
         let tasks = self.state.tasks_of_service(task.service_id);
-        tasks
-            .filter(|other| other.is_runnable() && other.node_id.is_none())
-            .count()
+        tasks.filter(|other| other.is_runnable() && other.node_id.is_none()).count()
     }
 
     fn described(&self) -> impl Iterator<Item = (&Node, &NodeVolume)> {
@@ -156,9 +152,6 @@ impl Copies<'_> {
 }
 
 fn hostnames(copies: &[(&Node, &NodeVolume)]) -> String {
-    let names = copies
-        .iter()
-        .take(NAMES_MAX)
-        .map(|(node, _)| node.hostname());
+    let names = copies.iter().take(NAMES_MAX).map(|(node, _)| node.hostname());
     names.collect::<Vec<_>>().join(", ")
 }

@@ -29,10 +29,7 @@ impl Failures {
         let Some(node) = task.node_id.filter(|_| has_failed(task)) else {
             return;
         };
-        let times = self
-            .times
-            .entry((node, task.service_id, task.spec_version))
-            .or_default();
+        let times = self.times.entry((node, task.service_id, task.spec_version)).or_default();
         // Restored tasks are not ordered by time.
         let index = times.partition_point(|time| *time <= task.status.applied_at);
         times.insert(index, task.status.applied_at);
@@ -43,10 +40,7 @@ impl Failures {
 
     pub(crate) fn forget_before(&mut self, now: Timestamp) {
         self.times.retain(|_, times| {
-            while times
-                .front()
-                .is_some_and(|time| now.since(*time) >= FAILURE_WINDOW)
-            {
+            while times.front().is_some_and(|time| now.since(*time) >= FAILURE_WINDOW) {
                 times.pop_front();
             }
             !times.is_empty()
@@ -55,10 +49,7 @@ impl Failures {
 
     /// Number of recent failures, or 0 if it is below the threshold.
     pub(crate) fn weight(&self, node: NodeId, service: ServiceId, version: Version) -> usize {
-        let count = self
-            .times
-            .get(&(node, service, version))
-            .map_or(0, VecDeque::len);
+        let count = self.times.get(&(node, service, version)).map_or(0, VecDeque::len);
         if count >= FAILURES_MIN { count } else { 0 }
     }
 }

@@ -8,9 +8,7 @@ pub(crate) use types::testing::node;
 
 pub(crate) fn labeled(number: u128, labels: &[(&str, &str)]) -> Node {
     let mut node = node(number);
-    let pairs = labels
-        .iter()
-        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    let pairs = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
     node.spec.labels = pairs.collect();
     node
 }
@@ -23,10 +21,7 @@ pub(crate) fn task(number: u128, service: u128, spec: &Arc<TaskSpec>) -> Task {
         slot: u64::try_from(number).unwrap(),
         spec: spec.clone(),
         spec_version: Version { index: 1 },
-        status: TaskStatus {
-            state: TaskState::Pending,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Pending, ..TaskStatus::default() },
         ..types::testing::task(number)
     }
 }

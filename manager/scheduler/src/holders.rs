@@ -26,15 +26,8 @@ pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId>
 /// A daemon of an earlier release knows no locks, so it also describes a partial copy.
 pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId>) {
     let is_pending = |node: &NodeId| moving.pending.contains(node);
-    let other = if moving.phase == MovePhase::Switched {
-        moving.from
-    } else {
-        moving.to
-    };
-    (
-        Some(moving.holder()).filter(is_pending),
-        Some(other).filter(is_pending),
-    )
+    let other = if moving.phase == MovePhase::Switched { moving.from } else { moving.to };
+    (Some(moving.holder()).filter(is_pending), Some(other).filter(is_pending))
 }
 
 /// The volumes of which a node has the valid copy, and which no other node reaches.
@@ -55,7 +48,5 @@ pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
 
 /// The hostname of a node, or its ID after its removal.
 pub(crate) fn hostname(state: &State, node: NodeId) -> String {
-    state
-        .node(node)
-        .map_or_else(|| node.to_string(), |found| found.hostname())
+    state.node(node).map_or_else(|| node.to_string(), |found| found.hostname())
 }

@@ -65,13 +65,9 @@ pub fn note_missing_volumes(
             missing.remove(&volume.name);
         }
     }
-    new.missing_volumes = missing
-        .into_iter()
-        .filter(|name| !has_moved(name))
-        .collect();
+    new.missing_volumes = missing.into_iter().filter(|name| !has_moved(name)).collect();
     if new.missing_volumes.len() > NODE_VOLUMES_MAX {
-        new.missing_volumes
-            .sort_by_cached_key(|name| !is_needed(state, name));
+        new.missing_volumes.sort_by_cached_key(|name| !is_needed(state, name));
         new.missing_volumes.truncate(NODE_VOLUMES_MAX);
     }
 }
@@ -82,9 +78,7 @@ fn directories(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
 }
 
 fn is_needed(state: &State, name: &str) -> bool {
-    let mut mounts = state
-        .services()
-        .flat_map(|service| directories(&service.spec.task));
+    let mut mounts = state.services().flat_map(|service| directories(&service.spec.task));
     mounts.any(|mount| !is_of_one_task(mount) && can_name(&mount.source, name))
 }
 
@@ -101,10 +95,7 @@ pub fn reject_without_volumes(state: &State, node: &Node, now: Timestamp) -> Vec
             err: obstacle(node, task)?,
             ..task.status.clone()
         };
-        Some(Action::TaskStatus {
-            task: task.id,
-            status,
-        })
+        Some(Action::TaskStatus { task: task.id, status })
     };
     starting.filter_map(reject).collect()
 }

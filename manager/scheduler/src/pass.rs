@@ -58,10 +58,7 @@ impl<'a> Pass<'a> {
         let Some(first) = group.tasks().next() else {
             return true;
         };
-        let keys = self
-            .state
-            .cluster()
-            .map_or(&[][..], |it| &it.spec.trusted_keys);
+        let keys = self.state.cluster().map_or(&[][..], |it| &it.spec.trusted_keys);
         let mut requirements = Requirements::new(first.service_id, &first.spec, &first.host_ports)
             .trusting(keys, &first.spec);
         let before = self.claims.len();
@@ -105,10 +102,7 @@ impl<'a> Pass<'a> {
         node: NodeId,
         needs: &Requirements<'_>,
     ) -> Option<String> {
-        let view = self
-            .state
-            .node(node)
-            .map(|it| PlannedNode::new(it, self.loads));
+        let view = self.state.node(node).map(|it| PlannedNode::new(it, self.loads));
         if let Some(obstacle) = view.and_then(|view| crate::missing::obstacle(view.node, task)) {
             return Some(obstacle);
         }
@@ -126,15 +120,9 @@ impl<'a> Pass<'a> {
     fn spread(&mut self, group: &'a Group, first: &Task, requirements: &Requirements<'_>) -> bool {
         let all_failures = self.failures;
         let failures = |node| all_failures.weight(node, first.service_id, first.spec_version);
-        let order = self
-            .orders
-            .of(&first.spec.placement, self.state, self.loads);
-        let nodes = Nodes {
-            state: self.state,
-            loads: self.loads,
-            requirements,
-            failures: &failures,
-        };
+        let order = self.orders.of(&first.spec.placement, self.state, self.loads);
+        let nodes =
+            Nodes { state: self.state, loads: self.loads, requirements, failures: &failures };
         let mut spread = Spread::new(order, nodes);
         let tasks = || group.tasks().take(self.budget);
         let placed = tasks().map_while(|task| Some((task, spread.place(task)?)));
@@ -181,10 +169,6 @@ impl<'a> Pass<'a> {
 fn explanation(task: &Task, err: String, now: Timestamp) -> Action {
     Action::TaskStatus {
         task: task.id,
-        status: TaskStatus {
-            timestamp: now,
-            err,
-            ..task.status.clone()
-        },
+        status: TaskStatus { timestamp: now, err, ..task.status.clone() },
     }
 }

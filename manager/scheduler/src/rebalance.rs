@@ -71,16 +71,8 @@ impl Planner for Rebalancer {
     }
 
     fn resync(&mut self, state: &State) {
-        self.services = state
-            .services()
-            .filter(|it| takes_part(it))
-            .map(|it| it.id)
-            .collect();
-        self.arrived = state
-            .nodes()
-            .filter(|it| is_ready(it))
-            .map(|it| it.id)
-            .collect();
+        self.services = state.services().filter(|it| takes_part(it)).map(|it| it.id).collect();
+        self.arrived = state.nodes().filter(|it| is_ready(it)).map(|it| it.id).collect();
         self.ready_since.retain(|id, _| self.arrived.contains(id));
         self.is_changed = true;
     }
@@ -93,18 +85,13 @@ impl Planner for Rebalancer {
         let mut plan = Plan::default();
         // A manager of an earlier version stores the label without raising the level.
         if self.services.is_empty()
-            || state
-                .cluster()
-                .is_some_and(|it| it.feature_level < RELEASE_LEVEL)
+            || state.cluster().is_some_and(|it| it.feature_level < RELEASE_LEVEL)
         {
             return plan;
         }
         if std::mem::take(&mut self.is_changed) {
             let tasks = u32::try_from(state.tasks_count()).unwrap_or(u32::MAX);
-            at_latest(
-                &mut self.active_at,
-                now.plus(ACTIVE_DELAY.max(DELAY_PER_TASK * tasks)),
-            );
+            at_latest(&mut self.active_at, now.plus(ACTIVE_DELAY.max(DELAY_PER_TASK * tasks)));
             at_latest(&mut self.idle_at, now.plus(IDLE_DELAY));
         }
         let includes_idle = self.idle_at.take_if(|at| *at <= now).is_some();
@@ -135,10 +122,7 @@ impl Rebalancer {
         for service in services {
             let rebalancing = self.plan_service(state, service, &mut projection, now);
             if rebalancing != service.rebalancing {
-                let changed = Service {
-                    rebalancing,
-                    ..Service::clone(service)
-                };
+                let changed = Service { rebalancing, ..Service::clone(service) };
                 transactions.push(vec![Action::Update(changed.into())]);
             }
         }
@@ -158,11 +142,8 @@ impl Rebalancer {
         now: Timestamp,
     ) -> Rebalancing {
         let stored = &service.rebalancing;
-        let given_up = |error, rests_until| Rebalancing {
-            error,
-            rests_until,
-            ..Rebalancing::default()
-        };
+        let given_up =
+            |error, rests_until| Rebalancing { error, rests_until, ..Rebalancing::default() };
         match rebalancing_obstacle(service) {
             Some(obstacle) if stored.is_active() => {
                 return given_up(obstacle, Timestamp::default());
@@ -230,12 +211,7 @@ impl Rebalancer {
                 break;
             }
             projection.start(task, to);
-            moves.push(TaskMove {
-                task: task.id,
-                slot: task.slot,
-                to,
-                started_at: now,
-            });
+            moves.push(TaskMove { task: task.id, slot: task.slot, to, started_at: now });
             busy += 1;
         }
         true

@@ -42,23 +42,16 @@ pub fn rollback_obstacle(
         if tasks.iter().any(|task| stays(task)) {
             continue;
         }
-        let next = Task {
-            id: TaskId::MIN,
-            spec: earlier.task.clone(),
-            ..Task::clone(tasks[0])
-        };
+        let next = Task { id: TaskId::MIN, spec: earlier.task.clone(), ..Task::clone(tasks[0]) };
         let holders = (next.slot != 0).then(|| volumes.nodes_for(&next)).flatten();
-        let runs = tasks
-            .iter()
-            .any(|task| task.status.state == TaskState::Running && is_up(state, task));
+        let runs =
+            tasks.iter().any(|task| task.status.state == TaskState::Running && is_up(state, task));
         let is_suitable = |node: &Node| {
             let is_available = node.status.state != NodeState::Down
                 && node.spec.availability == Availability::Active;
             fits(node)
                 && (is_available || !runs)
-                && holders
-                    .as_ref()
-                    .is_none_or(|holders| holders.contain(node.id))
+                && holders.as_ref().is_none_or(|holders| holders.contain(node.id))
         };
         if state.nodes().any(|node| is_suitable(node)) {
             continue;

@@ -78,17 +78,9 @@ impl<'a> Spread<'a> {
                 branch = branch.values.entry(value).or_default();
                 branch.tasks += tasks[index];
             }
-            branch.leaf = Some(Leaf {
-                index,
-                after: Bound::Unbounded,
-                others: None,
-            });
+            branch.leaf = Some(Leaf { index, after: Bound::Unbounded, others: None });
         }
-        Self {
-            root,
-            sorted,
-            nodes,
-        }
+        Self { root, sorted, nodes }
     }
 
     /// Adds a task to the load of a node. Returns `None` if it does not fit on any.
@@ -111,10 +103,7 @@ impl Nodes<'_> {
     }
 
     fn is_suitable(&self, id: NodeId) -> bool {
-        let node = self
-            .state
-            .node(id)
-            .map(|it| PlannedNode::new(it, self.loads));
+        let node = self.state.node(id).map(|it| PlannedNode::new(it, self.loads));
         node.is_some_and(|node| self.requirements.check(node).is_ok())
     }
 }
@@ -156,10 +145,7 @@ impl Leaf {
         }
         let others = self.others.get_or_insert_with(|| {
             let candidates = all.iter().map(|it| nodes.candidate(*it));
-            candidates
-                .filter(|it| !is_unused(it))
-                .map(Reverse)
-                .collect()
+            candidates.filter(|it| !is_unused(it)).map(Reverse).collect()
         });
         while let Some(Reverse(best)) = others.pop() {
             if nodes.is_suitable(best.id) {

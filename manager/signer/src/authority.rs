@@ -40,11 +40,7 @@ impl Authority {
         let broken = |error: identity::Error| IssueError::Authority(error.to_string());
         let current = &cluster.root_ca;
         let (cert_pem, key_pem, cross_signed_pem) = match &current.rotation {
-            Some(next) => (
-                &next.cert_pem,
-                &next.key_pem,
-                next.cross_signed_pem.as_str(),
-            ),
+            Some(next) => (&next.cert_pem, &next.key_pem, next.cross_signed_pem.as_str()),
             None => (&current.cert_pem, &current.key_pem, ""),
         };
         let is_for_root = |it: &&ExternalCa| {
@@ -54,13 +50,8 @@ impl Authority {
             };
             root == cert_pem.trim()
         };
-        let external_cas: Vec<_> = cluster
-            .spec
-            .external_cas
-            .iter()
-            .filter(is_for_root)
-            .cloned()
-            .collect();
+        let external_cas: Vec<_> =
+            cluster.spec.external_cas.iter().filter(is_for_root).cloned().collect();
         let backend = if !external_cas.is_empty() {
             SigningBackend::External(external_cas)
         } else if key_pem.is_empty() {
@@ -70,9 +61,7 @@ impl Authority {
                     .to_owned(),
             ));
         } else {
-            SigningBackend::Own(Box::new(
-                RootCa::from_pem(cert_pem, key_pem).map_err(broken)?,
-            ))
+            SigningBackend::Own(Box::new(RootCa::from_pem(cert_pem, key_pem).map_err(broken)?))
         };
         Ok(Self {
             backend,
@@ -102,12 +91,8 @@ impl Authority {
             let reason = "an external CA signs the certificates of this swarm";
             return Err(IssueError::Authority(reason.to_owned()));
         };
-        let chain = root.issue(
-            request.csr_pem,
-            request.subject,
-            request.validity,
-            request.issued_at,
-        );
+        let chain =
+            root.issue(request.csr_pem, request.subject, request.validity, request.issued_at);
         let chain = chain.map_err(|error| IssueError::Request(error.to_string()))?;
         Ok(self.cross_signed(chain))
     }
@@ -148,11 +133,7 @@ impl Authority {
                 }
                 Err(error) => why = failure::chain(&error),
             }
-            tracing::warn!(
-                url = it.url,
-                reason = why,
-                "external CA failed to sign certificate"
-            );
+            tracing::warn!(url = it.url, reason = why, "external CA failed to sign certificate");
         }
         Err(IssueError::Authority(why))
     }

@@ -37,11 +37,7 @@ struct Tries {
 
 impl Tries {
     fn within_window(&self, now: Timestamp) -> u32 {
-        if now.since(self.since) < WINDOW {
-            self.count
-        } else {
-            0
-        }
+        if now.since(self.since) < WINDOW { self.count } else { 0 }
     }
 
     fn note(&mut self, now: Timestamp) {
@@ -56,10 +52,7 @@ impl Tries {
 impl BadTokens {
     /// Whether the address must wait before another token is checked.
     pub(crate) fn must_wait(&self, from: IpAddr, now: Timestamp) -> bool {
-        let own = self
-            .tries
-            .get(&subscriber(from))
-            .map_or(0, |tries| tries.within_window(now));
+        let own = self.tries.get(&subscriber(from)).map_or(0, |tries| tries.within_window(now));
         let is_crowded = self.overall.within_window(now) >= TRIES_OVERALL_MAX;
         own >= TRIES_MAX || is_crowded && own > 0
     }

@@ -87,16 +87,9 @@ pub(crate) fn join(
     now: Timestamp,
 ) -> PendingCertificate {
     let node = Node {
-        spec: NodeSpec {
-            role,
-            availability,
-            ..NodeSpec::default()
-        },
+        spec: NodeSpec { role, availability, ..NodeSpec::default() },
         role,
-        certificate: NodeCertificate {
-            keys: vec![key],
-            renew_now: false,
-        },
+        certificate: NodeCertificate { keys: vec![key], renew_now: false },
         ..Node::new(id)
     };
     pending(cluster, node, now)
@@ -196,29 +189,14 @@ fn again(
     if node.spec.role == NodeRole::Worker && node.manager_status.is_some() {
         return Err(IssueError::StillMember(node.id));
     }
-    let certificate = NodeCertificate {
-        keys,
-        renew_now: false,
-    };
-    let node = Node {
-        role: node.spec.role,
-        certificate,
-        ..Node::clone(node)
-    };
+    let certificate = NodeCertificate { keys, renew_now: false };
+    let node = Node { role: node.spec.role, certificate, ..Node::clone(node) };
     Ok(pending(cluster, node, now))
 }
 
 fn pending(cluster: &Cluster, node: Node, now: Timestamp) -> PendingCertificate {
-    let subject = Subject {
-        cluster_id: cluster.id,
-        role: node.role,
-        node_id: node.id,
-    };
-    PendingCertificate {
-        subject,
-        issued_at: issued_at(cluster, &subject, now),
-        node,
-    }
+    let subject = Subject { cluster_id: cluster.id, role: node.role, node_id: node.id };
+    PendingCertificate { subject, issued_at: issued_at(cluster, &subject, now), node }
 }
 
 /// Issue time of a certificate. A manager certificate must be newer than the last demotion of its

@@ -47,11 +47,8 @@ impl Planner for RootRotator {
         let Some(issuer) = self.issuer(next) else {
             return plan;
         };
-        let left: Vec<_> = context
-            .state
-            .nodes()
-            .filter(|node| !is_issued_by(node, &issuer))
-            .collect();
+        let left: Vec<_> =
+            context.state.nodes().filter(|node| !is_issued_by(node, &issuer)).collect();
         let is_waited_for =
             |node: &&std::sync::Arc<Node>| !(next.skip_unreachable && is_away(node));
         if !left.iter().any(is_waited_for) {
@@ -65,18 +62,11 @@ impl Planner for RootRotator {
             return plan;
         }
         let due = |notified: &BTreeMap<NodeId, Timestamp>, id| {
-            notified
-                .get(&id)
-                .is_none_or(|at| context.now.since(*at) >= RETRY)
+            notified.get(&id).is_none_or(|at| context.now.since(*at) >= RETRY)
         };
-        let ready: Vec<_> = left
-            .into_iter()
-            .filter(|node| node.status.state == NodeState::Ready)
-            .collect();
-        let under_way = ready
-            .iter()
-            .filter(|node| !due(&self.notified, node.id))
-            .count();
+        let ready: Vec<_> =
+            left.into_iter().filter(|node| node.status.state == NodeState::Ready).collect();
+        let under_way = ready.iter().filter(|node| !due(&self.notified, node.id)).count();
         let mut actions = vec![];
         for node in ready.iter().filter(|node| due(&self.notified, node.id)) {
             // Notified by a previous leader, or slow.
@@ -126,10 +116,7 @@ impl RootRotator {
 
 /// Whether the node reports a certificate issued by this root CA.
 fn is_issued_by(node: &Node, issuer: &Issuer) -> bool {
-    let tls = node
-        .description
-        .as_ref()
-        .and_then(|description| description.tls.as_ref());
+    let tls = node.description.as_ref().and_then(|description| description.tls.as_ref());
     tls.is_some_and(|tls| {
         tls.cert_issuer_subject == issuer.subject && tls.cert_issuer_public_key == issuer.public_key
     })

@@ -98,27 +98,12 @@ pub struct Signer {
 impl Signer {
     #[must_use]
     pub fn new(options: Options) -> Self {
-        let Options {
-            store,
-            proposer,
-            tls,
-            validity_min,
-            system,
-        } = options;
-        Self {
-            store,
-            proposer,
-            tls,
-            validity_min,
-            system,
-            bad_tokens: Arc::default(),
-        }
+        let Options { store, proposer, tls, validity_min, system } = options;
+        Self { store, proposer, tls, validity_min, system, bad_tokens: Arc::default() }
     }
 
     fn bad_tokens(&self) -> MutexGuard<'_, BadTokens> {
-        self.bad_tokens
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.bad_tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The state for a decision about another node. A manager that was partitioned does not know
@@ -145,10 +130,7 @@ impl Signer {
         let key = key_of(&request.csr_pem)?;
         for _ in 0..JOIN_TRIES_MAX {
             let state = self.state(Basis::Committed).await?;
-            let cluster = state
-                .cluster()
-                .ok_or(IssueError::NoCluster)
-                .map_err(status)?;
+            let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
             let entry =
                 token_grant::token_grant(cluster, &request.token, now).map_err(|refusal| {
                     if self.bad_tokens().note(from, now) {
@@ -185,9 +167,7 @@ impl Signer {
                 Err(error) => return Err(Status::unavailable(error.to_string())),
             }
         }
-        Err(Status::aborted(
-            "too many concurrent changes of the cluster: try again",
-        ))
+        Err(Status::aborted("too many concurrent changes of the cluster: try again"))
     }
 
     async fn renew(
@@ -220,9 +200,7 @@ impl Signer {
     ) -> Result<Issued, Status> {
         let key = key_of(csr_pem)?;
         let issued = self
-            .again(csr_pem, basis, |state| {
-                issue::reissue(state, node_id, key, self.system.now())
-            })
+            .again(csr_pem, basis, |state| issue::reissue(state, node_id, key, self.system.now()))
             .await?;
         tracing::info!(node = %node_id, "reissued certificate to known node key");
         Ok(issued)
@@ -237,25 +215,16 @@ impl Signer {
     ) -> Result<Issued, Status> {
         for _ in 0..TRIES_MAX {
             let state = self.state(basis).await?;
-            let cluster = state
-                .cluster()
-                .ok_or(IssueError::NoCluster)
-                .map_err(status)?;
+            let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
             let pending = decide(&state).map_err(status)?;
             let issued = self.sign(cluster, pending, csr_pem).await?;
             let node_id = issued.subject.node_id;
-            let role_changes = state
-                .node(node_id)
-                .is_none_or(|node| node.role != issued.node.role);
+            let role_changes = state.node(node_id).is_none_or(|node| node.role != issued.node.role);
             let changed = state.node(node_id).is_none_or(|node| **node != issued.node);
             if !changed {
                 return Ok(issued);
             }
-            match self
-                .proposer
-                .propose(vec![Action::Update(issued.node.clone().into())])
-                .await
-            {
+            match self.proposer.propose(vec![Action::Update(issued.node.clone().into())]).await {
                 Ok(_) => {
                     if role_changes {
                         tracing::info!(node = %node_id, role = %issued.node.role, "role changed");
@@ -267,9 +236,7 @@ impl Signer {
                 Err(error) => return Err(Status::unavailable(error.to_string())),
             }
         }
-        Err(Status::aborted(
-            "too many concurrent changes of the node: try again",
-        ))
+        Err(Status::aborted("too many concurrent changes of the node: try again"))
     }
 }
 
@@ -280,10 +247,7 @@ impl Ca for Signer {
         _: Request<GetRootCertificateRequest>,
     ) -> Result<Response<GetRootCertificateResponse>, Status> {
         let state = self.store.state();
-        let cluster = state
-            .cluster()
-            .ok_or(IssueError::NoCluster)
-            .map_err(status)?;
+        let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
         let bundle_pem = cluster.root_ca.cert_pem.clone();
         let lineage = cluster.root_ca.lineage.clone();
         Ok(Response::new(GetRootCertificateResponse {
@@ -390,9 +354,7 @@ fn key_of(csr_pem: &str) -> Result<KeyDigest, Status> {
 /// Returns the addresses of the managers.
 fn managers(state: &State) -> Vec<String> {
     let managers = state.nodes().filter(|node| node.role == NodeRole::Manager);
-    managers
-        .filter_map(|node| Some(node.manager_status.as_ref()?.addr.clone()))
-        .collect()
+    managers.filter_map(|node| Some(node.manager_status.as_ref()?.addr.clone())).collect()
 }
 
 /// The response if a quorum does not confirm this manager's state.

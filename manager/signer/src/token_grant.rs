@@ -22,12 +22,10 @@ pub(crate) fn token_grant(
     text: &str,
     now: Timestamp,
 ) -> Result<TokenGrant, IssueError> {
-    let token: JoinToken = text
-        .parse()
-        .map_err(|e: identity::TokenError| IssueError::Token(e.to_string()))?;
+    let token: JoinToken =
+        text.parse().map_err(|e: identity::TokenError| IssueError::Token(e.to_string()))?;
     let stored = |text: &str| -> Result<JoinToken, IssueError> {
-        text.parse()
-            .map_err(|e: identity::TokenError| IssueError::Authority(e.to_string()))
+        text.parse().map_err(|e: identity::TokenError| IssueError::Authority(e.to_string()))
     };
     let bundle = RootBundle::from_pem(cluster.root_ca.cert_pem.clone())
         .map_err(|error| IssueError::Authority(error.to_string()))?;
@@ -41,11 +39,7 @@ pub(crate) fn token_grant(
             named = Some((name, known));
         }
     }
-    let permanent = |role| TokenGrant {
-        role,
-        counted: None,
-        replaced: None,
-    };
+    let permanent = |role| TokenGrant { role, counted: None, replaced: None };
     match (is_manager, is_worker, named) {
         (true, _, _) => Ok(permanent(NodeRole::Manager)),
         (false, true, _) => Ok(permanent(NodeRole::Worker)),
@@ -57,9 +51,9 @@ pub(crate) fn token_grant(
             }),
             Some(why) => Err(IssueError::Token(format!("token {name} is {why}"))),
         },
-        (false, false, None) => Err(IssueError::Token(
-            "this token is invalid or was revoked".to_owned(),
-        )),
+        (false, false, None) => {
+            Err(IssueError::Token("this token is invalid or was revoked".to_owned()))
+        }
     }
 }
 

@@ -35,9 +35,7 @@ impl Declarations {
             .node(node_id)
             .ok_or_else(|| refused(format!("node {node_id} is not registered with the cluster")))?;
         if node.spec.role != NodeRole::Manager {
-            return Err(refused(format!(
-                "the desired role of node {node_id} is worker"
-            )));
+            return Err(refused(format!("the desired role of node {node_id} is worker")));
         }
         if node.manager_status.as_ref() == Some(&member) {
             return Ok(());
@@ -67,16 +65,11 @@ impl Admission for Declarations {
             return Err(raft::Error::MemberRemoved { id });
         }
         let group = self.raft.current_status();
-        if group
-            .members
-            .iter()
-            .any(|it| it.id == id && it.voter && it.addr != addr)
-        {
+        if group.members.iter().any(|it| it.id == id && it.voter && it.addr != addr) {
             // First, because the group may need the vote of this member to change the store.
             self.raft.add_member(id, addr).await?;
         }
         let addr = addr.to_owned();
-        self.declare(node_id, ManagerStatus { raft_id: id, addr })
-            .await
+        self.declare(node_id, ManagerStatus { raft_id: id, addr }).await
     }
 }

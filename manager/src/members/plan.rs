@@ -94,10 +94,7 @@ pub(crate) fn plan<'a>(
             }
             Some(member) if member.voter => {}
             None if is_worker || is_removed(id) => releases.push(Step::Release(node.id)),
-            Some(_) | None => additions.push(Step::Add {
-                id,
-                addr: declared.addr.clone(),
-            }),
+            Some(_) | None => additions.push(Step::Add { id, addr: declared.addr.clone() }),
         }
     }
     undeclared.update(&unknown, known, now);
@@ -108,29 +105,15 @@ pub(crate) fn plan<'a>(
     // because this ends its leadership.
     removals.sort_by_key(|member| {
         let is_known = !unknown.contains(&member.id);
-        (
-            member.id == group.member_id,
-            member.voter,
-            member.reachable,
-            is_known,
-        )
+        (member.id == group.member_id, member.voter, member.reachable, is_known)
     });
     let removals = removals.into_iter().map(|member| Step::Remove(member.id));
-    releases
-        .into_iter()
-        .chain(removals)
-        .chain(additions)
-        .collect()
+    releases.into_iter().chain(removals).chain(additions).collect()
 }
 
 /// Whether the reachable voters are a quorum after the removal of a member.
 fn keeps_quorum_without(group: &Status, member: &Member) -> bool {
-    let voters = || {
-        group
-            .members
-            .iter()
-            .filter(|it| it.voter && it.id != member.id)
-    };
+    let voters = || group.members.iter().filter(|it| it.voter && it.id != member.id);
     let reachable = voters().filter(|it| it.reachable).count();
     !member.voter || reachable > voters().count() / 2
 }

@@ -13,12 +13,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 /// Runs until it is dropped, or until the Raft member stops.
 pub(super) async fn store_factor(context: &LoopContext) {
     let (store, mut status) = (&context.leader.store, context.leader.raft.status());
-    let stored = || {
-        store
-            .state()
-            .cluster()
-            .map_or(1, |it| it.timeout_factor.max(1))
-    };
+    let stored = || store.state().cluster().map_or(1, |it| it.timeout_factor.max(1));
     loop {
         let other = status.wait_for(|it| it.timeout_factor != stored()).await;
         let Ok(timeout_factor) = other.map(|it| it.timeout_factor) else {
@@ -30,10 +25,7 @@ pub(super) async fn store_factor(context: &LoopContext) {
         let Some(cluster) = cluster.filter(|_| has_lasted) else {
             continue;
         };
-        let cluster = Cluster {
-            timeout_factor,
-            ..Cluster::clone(&cluster)
-        };
+        let cluster = Cluster { timeout_factor, ..Cluster::clone(&cluster) };
         let update = vec![Action::Update(cluster.into())];
         // After an error, the factors still differ.
         if context.proposer.propose(update).await.is_ok() {

@@ -23,11 +23,7 @@ impl AddressRange {
     /// network address, the broadcast address, the gateway and auxiliary addresses.
     #[must_use]
     pub fn of(network: &Network, subnet: &Subnet) -> Self {
-        let pool = network
-            .spec
-            .pools
-            .iter()
-            .find(|pool| pool.subnet == subnet.subnet);
+        let pool = network.spec.pools.iter().find(|pool| pool.subnet == subnet.subnet);
         let mut range = Self::within(subnet.subnet, pool.and_then(|pool| pool.range));
         let aux = pool.into_iter().flat_map(|pool| pool.aux.values().copied());
         for address in aux.chain([subnet.gateway]) {
@@ -127,25 +123,15 @@ mod tests {
             subnet,
             range: range.map(|range| range.parse().unwrap()),
             gateway: None,
-            aux: aux
-                .iter()
-                .map(|a| ((*a).to_owned(), a.parse().unwrap()))
-                .collect(),
+            aux: aux.iter().map(|a| ((*a).to_owned(), a.parse().unwrap())).collect(),
         };
         let network = Network {
             id: types::NetworkId::from_number(1),
             meta: types::Meta::default(),
-            spec: types::NetworkSpec {
-                pools: vec![pool],
-                ..Default::default()
-            },
+            spec: types::NetworkSpec { pools: vec![pool], ..Default::default() },
             subnets: vec![],
         };
-        let subnet = Subnet {
-            subnet,
-            gateway: gateway.parse().unwrap(),
-            vni: 4096,
-        };
+        let subnet = Subnet { subnet, gateway: gateway.parse().unwrap(), vni: 4096 };
         AddressRange::of(&network, &subnet)
     }
 
@@ -160,11 +146,7 @@ mod tests {
             ["10.0.0.5", "10.0.0.6", "10.0.0.2", "10.0.0.3"]
         );
         assert_eq!(texts(&range, Some("10.0.0.6")), all, "wraps at the end");
-        assert_eq!(
-            texts(&range, Some("192.168.0.1")),
-            all,
-            "not of this subnet"
-        );
+        assert_eq!(texts(&range, Some("192.168.0.1")), all, "not of this subnet");
         assert!(!range.contains("10.0.0.7".parse().unwrap()), "broadcast");
         assert!(!range.contains("10.0.0.1".parse().unwrap()), "gateway");
     }
@@ -172,15 +154,9 @@ mod tests {
     #[test]
     fn ip_range_limits_addresses() {
         let range = network("10.1.0.0/16", Some("10.1.2.0/30"), "10.1.0.1", &[]);
-        assert_eq!(
-            texts(&range, None),
-            ["10.1.2.0", "10.1.2.1", "10.1.2.2", "10.1.2.3"]
-        );
+        assert_eq!(texts(&range, None), ["10.1.2.0", "10.1.2.1", "10.1.2.2", "10.1.2.3"]);
         let last = network("10.1.0.0/24", Some("10.1.0.252/30"), "10.1.0.1", &[]);
-        assert_eq!(
-            texts(&last, None),
-            ["10.1.0.252", "10.1.0.253", "10.1.0.254"]
-        );
+        assert_eq!(texts(&last, None), ["10.1.0.252", "10.1.0.253", "10.1.0.254"]);
     }
 
     #[test]

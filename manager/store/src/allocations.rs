@@ -51,9 +51,7 @@ impl Allocations {
 
     /// Tasks with an attachment to the network that have not ended.
     pub fn tasks_on(&self, network: NetworkId) -> impl Iterator<Item = TaskId> {
-        self.tasks
-            .range((network, TaskId::MIN)..=(network, TaskId::MAX))
-            .map(|(_, task)| *task)
+        self.tasks.range((network, TaskId::MIN)..=(network, TaskId::MAX)).map(|(_, task)| *task)
     }
 
     /// Services that request the network or still have an address on it.
@@ -133,8 +131,7 @@ impl Allocations {
             return false;
         }
         drop(holders);
-        self.ports
-            .insert((protocol, port, service, PublishMode::Ingress));
+        self.ports.insert((protocol, port, service, PublishMode::Ingress));
         true
     }
 
@@ -223,15 +220,13 @@ impl Allocations {
     fn add_service(&mut self, service: &Service) {
         for vip in &service.endpoint.virtual_ips {
             let key = (vip.network, vip.address.addr());
-            self.addresses
-                .insert(key, AddressOwner::Service(service.id));
+            self.addresses.insert(key, AddressOwner::Service(service.id));
         }
         for network in networks_of(service) {
             self.services.insert((network, service.id));
         }
         for port in ports_of(service) {
-            self.ports
-                .insert((port.protocol, port.published_port, service.id, port.mode));
+            self.ports.insert((port.protocol, port.published_port, service.id, port.mode));
         }
     }
 
@@ -243,8 +238,7 @@ impl Allocations {
             self.services.remove(&(network, service.id));
         }
         for port in ports_of(service) {
-            self.ports
-                .remove(&(port.protocol, port.published_port, service.id, port.mode));
+            self.ports.remove(&(port.protocol, port.published_port, service.id, port.mode));
         }
     }
 }
@@ -265,10 +259,7 @@ pub(crate) fn ports_of(service: &Service) -> impl Iterator<Item = PublishedPort>
             0 => allocated_port(service, port)?,
             number => number,
         };
-        Some(PublishedPort {
-            published_port: number,
-            ..port.clone()
-        })
+        Some(PublishedPort { published_port: number, ..port.clone() })
     })
 }
 

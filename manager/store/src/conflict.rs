@@ -24,11 +24,8 @@ const NAMES_MAX: usize = 5;
 pub(crate) type Refused = Result<(), (RefusalReason, String)>;
 
 /// Networks that exist on every node and are not stored, as in Docker.
-pub const PREDEFINED: [NetworkDriver; 3] = [
-    NetworkDriver::Bridge,
-    NetworkDriver::Host,
-    NetworkDriver::None,
-];
+pub const PREDEFINED: [NetworkDriver; 3] =
+    [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
 
 impl State {
     /// Checks whether a service with this spec can be stored. Its networks must exist, and its
@@ -84,9 +81,7 @@ impl State {
                 ),
             ));
         }
-        let mut holders = self
-            .allocations()
-            .port_holders(port.protocol, port.published_port);
+        let mut holders = self.allocations().port_holders(port.protocol, port.published_port);
         // Nodes detect conflicts between ports in host mode, because these are local.
         let taken = holders.find(|(holder, mode)| {
             *holder != id && !(port.mode == PublishMode::Host && *mode == PublishMode::Host)
@@ -186,19 +181,12 @@ impl State {
         };
         let services = self.allocations().services_on(id);
         let services = services.filter_map(|id| Some(self.service(id)?.spec.name.clone()));
-        let routed = self
-            .routes()
-            .filter(|_| network.spec.ingress)
-            .map(|(_, service)| service);
+        let routed = self.routes().filter(|_| network.spec.ingress).map(|(_, service)| service);
         let publishing = self.services().filter(|service| {
             network.spec.ingress && ports_of(service).any(|p| p.mode == PublishMode::Ingress)
         });
         let names: std::collections::BTreeSet<String> = services
-            .chain(
-                publishing
-                    .chain(routed)
-                    .map(|service| service.spec.name.clone()),
-            )
+            .chain(publishing.chain(routed).map(|service| service.spec.name.clone()))
             .collect();
         let tasks = self.allocations().tasks_on(id);
         let tasks = tasks.filter_map(|id| self.task(id));
@@ -264,12 +252,7 @@ impl State {
 }
 
 fn listed(names: &std::collections::BTreeSet<String>) -> String {
-    let mut text = names
-        .iter()
-        .take(NAMES_MAX)
-        .cloned()
-        .collect::<Vec<_>>()
-        .join(", ");
+    let mut text = names.iter().take(NAMES_MAX).cloned().collect::<Vec<_>>().join(", ");
     if names.len() > NAMES_MAX {
         text += &format!(" and {} more", names.len() - NAMES_MAX);
     }

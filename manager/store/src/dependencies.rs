@@ -22,9 +22,7 @@ impl State {
         {
             return None;
         }
-        let tasks = self
-            .tasks_in_slot(service.id, task.slot)
-            .map(|other| &**other);
+        let tasks = self.tasks_in_slot(service.id, task.slot).map(|other| &**other);
         // The slots of a global service are nodes.
         let slot = tasks.filter(|other| task.slot != 0 || other.node_id == task.node_id);
         is_first_start(slot, task.job_iteration).then(|| self.unmet_dependency(service))?
@@ -94,9 +92,7 @@ impl State {
         }
         let needed = match service.spec.mode {
             ServiceMode::Replicated { replicas } => replicas,
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            } => total_completions,
+            ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
             ServiceMode::Global {} | ServiceMode::GlobalJob {} => slots.len().max(1) as u64,
         };
         let is_complete = |task: &&&Arc<Task>| {
@@ -108,10 +104,7 @@ impl State {
     /// Whether tasks with an earlier spec remain, and the update continues.
     fn is_being_updated(&self, service: &Service) -> bool {
         let status = service.update_status.as_ref().map(|status| status.state);
-        let is_paused = matches!(
-            status,
-            Some(UpdateState::Paused | UpdateState::RollbackPaused)
-        );
+        let is_paused = matches!(status, Some(UpdateState::Paused | UpdateState::RollbackPaused));
         let mut tasks = self.tasks_of_service(service.id);
         !is_paused && tasks.any(|task| task.is_runnable() && !is_current(service, task))
     }
@@ -130,9 +123,7 @@ pub fn is_first_start<'t>(
         TaskState::Ready | TaskState::Remove => false,
         _ => task.is_runnable() || task.status.container_status.is_some(),
     };
-    !slot
-        .into_iter()
-        .any(|task| task.job_iteration == run && was_started(task))
+    !slot.into_iter().any(|task| task.job_iteration == run && was_started(task))
 }
 
 fn is_current(service: &Service, task: &Task) -> bool {

@@ -72,10 +72,7 @@ impl Earlier {
 
     pub(crate) fn with_spec(self, spec: &ServiceSpec) -> Self {
         // The spelling has no effect, and can be larger than the rest.
-        let plain = ServiceSpec {
-            spelling: Spelling::default(),
-            ..spec.clone()
-        };
+        let plain = ServiceSpec { spelling: Spelling::default(), ..spec.clone() };
         let settings = objects::ServiceSpec::from(&plain).encode_to_vec();
         self.with_settings(settings).used_by(&[plain])
     }
@@ -86,10 +83,7 @@ impl Earlier {
     }
 
     pub(crate) fn with_settings(self, settings: Vec<u8>) -> Self {
-        Self {
-            settings: SecretBytes::new(settings),
-            ..self
-        }
+        Self { settings: SecretBytes::new(settings), ..self }
     }
 
     /// Notes the images and versions of the specs in the settings.

@@ -32,9 +32,7 @@ impl State {
     /// stay. A version that has not passed its trial gets another one.
     pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
         let history = self.history(ObjectId::Service(service.id)).iter();
-        let history: Vec<_> = history
-            .filter_map(|entry| Some((entry, entry.spec()?)))
-            .collect();
+        let history: Vec<_> = history.filter_map(|entry| Some((entry, entry.spec()?))).collect();
         let is_previous = service.previous_spec.as_ref() == Some(&earlier);
         let previous_number = service.rollout().previous_number;
         let mut entries = history.iter();
@@ -85,9 +83,7 @@ impl State {
         let current = self.services().map(|service| &service.spec);
         let previous = self.services().flat_map(|service| &service.previous_spec);
         let of_stacks = self.stacks().flat_map(|stack| &stack.previous);
-        let specs = current
-            .chain(previous)
-            .chain(of_stacks.flat_map(|objects| &objects.services));
+        let specs = current.chain(previous).chain(of_stacks.flat_map(|objects| &objects.services));
         let entries = self.histories.values().flat_map(|history| history.iter());
         let earlier = entries.flat_map(Earlier::images_without_registry);
         let images = specs.filter_map(|spec| spec.task.image_without_registry());
@@ -205,10 +201,7 @@ mod tests {
 
     fn apply(state: &mut State, action: Action) {
         let index = state.version().index + 1;
-        let transaction = Transaction {
-            now: Timestamp(index),
-            actions: vec![action],
-        };
+        let transaction = Transaction { now: Timestamp(index), actions: vec![action] };
         state.apply(Version { index }, &transaction).unwrap();
     }
 
@@ -216,19 +209,13 @@ mod tests {
     fn deployed(count: u64, bytes: usize, outcome: impl Fn(u64) -> Outcome) -> State {
         let mut state = State::default();
         for number in 1..=count {
-            let mut spec = ServiceSpec {
-                name: "web".into(),
-                ..ServiceSpec::default()
-            };
+            let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
             let container = &mut Arc::make_mut(&mut spec.task).container;
             container.image = format!("web:{number}").into();
             container.env = vec![format!("A={}", "x".repeat(bytes))];
             let mut service = Service::new(SERVICE, spec);
-            service.deployment = Some(Deployment {
-                number,
-                replaced: outcome(number - 1),
-                ..Deployment::default()
-            });
+            service.deployment =
+                Some(Deployment { number, replaced: outcome(number - 1), ..Deployment::default() });
             let action = match state.service(SERVICE) {
                 Some(stored) => {
                     service.meta = stored.meta;
@@ -255,11 +242,7 @@ mod tests {
             (60_000, 2, vec![2, 14]),
         ] {
             let state = deployed(15, bytes, |number| {
-                if number <= last_success {
-                    Outcome::Succeeded
-                } else {
-                    Outcome::Failed
-                }
+                if number <= last_success { Outcome::Succeeded } else { Outcome::Failed }
             });
             assert_eq!(numbers(&state), expected, "{bytes} bytes, {last_success}");
         }
@@ -288,10 +271,7 @@ mod tests {
         for (number, image) in [(2, pinned.as_str()), (3, "web:3")] {
             let mut service = Service::clone(state.service(SERVICE).unwrap());
             Arc::make_mut(&mut service.spec.task).container.image = image.into();
-            service.deployment = Some(Deployment {
-                number,
-                ..Deployment::default()
-            });
+            service.deployment = Some(Deployment { number, ..Deployment::default() });
             apply(&mut state, Action::Update(service.into()));
         }
         assert_eq!(state.images_without_registry().count(), 1);
@@ -301,14 +281,8 @@ mod tests {
     fn history_ends_with_its_service_or_a_write_of_an_earlier_version() {
         let state = deployed(3, 1, |_| Outcome::Succeeded);
         let stored = Service::clone(state.service(SERVICE).unwrap());
-        let unrecorded = Service {
-            deployment: None,
-            ..stored.clone()
-        };
-        let remove = Action::Remove {
-            id: ID,
-            version: None,
-        };
+        let unrecorded = Service { deployment: None, ..stored.clone() };
+        let remove = Action::Remove { id: ID, version: None };
         for (action, expected) in [
             (Action::Update(stored.into()), 2),
             (Action::Update(unrecorded.into()), 0),

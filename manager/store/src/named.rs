@@ -13,10 +13,7 @@ pub(crate) struct Named<I: Ord, T> {
 
 impl<I: Ord, T> Default for Named<I, T> {
     fn default() -> Self {
-        Self {
-            objects: OrdMap::new(),
-            ids: OrdMap::new(),
-        }
+        Self { objects: OrdMap::new(), ids: OrdMap::new() }
     }
 }
 

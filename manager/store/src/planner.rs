@@ -49,8 +49,7 @@ impl Plan {
     pub fn add_independent(&mut self, actions: Vec<Action>) {
         let mut rest = actions.into_iter().peekable();
         while rest.peek().is_some() {
-            self.transactions
-                .push(rest.by_ref().take(crate::TRANSACTION_ACTIONS_MAX).collect());
+            self.transactions.push(rest.by_ref().take(crate::TRANSACTION_ACTIONS_MAX).collect());
         }
     }
 

@@ -20,10 +20,7 @@ pub(crate) struct RouteIndex(OrdMap<(String, String, ServiceId), Arc<Route>>);
 impl RouteIndex {
     pub(crate) fn add(&mut self, service: &Service) {
         for route in service.spec.routes() {
-            self.0.insert(
-                (route.host.clone(), route.path.clone(), service.id),
-                Arc::new(route),
-            );
+            self.0.insert((route.host.clone(), route.path.clone(), service.id), Arc::new(route));
         }
     }
 
@@ -59,11 +56,7 @@ impl State {
             Tls::Secret(name) => {
                 let secret = self.secret_by_name(name)?;
                 let newest = secret.versions.last()?;
-                let key = ContentKey {
-                    id: secret.id.into(),
-                    version: newest.number,
-                    task: None,
-                };
+                let key = ContentKey { id: secret.id.into(), version: newest.number, task: None };
                 Some(SealedChain {
                     sealed: newest.data.bytes(),
                     context: key.context(),
@@ -84,20 +77,18 @@ impl State {
     }
 
     pub fn routes_of_host(&self, host: &str) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
-        self.routes_from(host.to_owned())
-            .take_while(move |(route, _)| route.host == host)
+        self.routes_from(host.to_owned()).take_while(move |(route, _)| route.host == host)
     }
 
     /// The routes whose certificate is in this secret.
     pub fn routes_with(&self, content: ContentId) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         let tls = match content {
-            ContentId::Secret(id) => self
-                .secret(id)
-                .map(|it| Tls::Secret(it.spec.name.to_lowercase())),
+            ContentId::Secret(id) => {
+                self.secret(id).map(|it| Tls::Secret(it.spec.name.to_lowercase()))
+            }
             ContentId::Config(_) => None,
         };
-        self.routes()
-            .filter(move |(route, _)| Some(&route.tls) == tls.as_ref())
+        self.routes().filter(move |(route, _)| Some(&route.tls) == tls.as_ref())
     }
 
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
@@ -113,8 +104,7 @@ impl State {
 
     /// Whether a node runs a proxy while routes exist.
     pub fn has_proxy(&self, node: &Node) -> bool {
-        self.cluster()
-            .is_some_and(|cluster| cluster.has_proxy(node))
+        self.cluster().is_some_and(|cluster| cluster.has_proxy(node))
     }
 
     pub fn proxy_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
@@ -122,17 +112,13 @@ impl State {
     }
 
     pub(crate) fn check_routes(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
-        self.cluster_with_routes()
-            .map_or(Ok(()), |_| self.check_route_conflicts(id, spec))
+        self.cluster_with_routes().map_or(Ok(()), |_| self.check_route_conflicts(id, spec))
     }
 
     /// The part of [`Self::check_service`] that only applies once the cluster has the feature level for routes. The plan
     /// of the first route precedes that.
     pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
-        let settings = self
-            .cluster()
-            .map(|it| it.proxy_settings())
-            .unwrap_or_default();
+        let settings = self.cluster().map(|it| it.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();
         let is_of_proxy = |port: &&PublishedPort| {
             port.protocol == Protocol::Tcp && settings.ports().contains(&port.published_port)
@@ -159,9 +145,7 @@ impl State {
             return conflict("routes need an ingress network: create one with `network create --ingress -d overlay NAME`".to_owned());
         }
         self.check_proxy_ports(&settings, Some(id))?;
-        routes
-            .iter()
-            .try_for_each(|route| self.check_route(id, route))
+        routes.iter().try_for_each(|route| self.check_route(id, route))
     }
 
     fn check_route(&self, id: ServiceId, route: &Route) -> Refused {
@@ -170,10 +154,7 @@ impl State {
         {
             return Err((RefusalReason::NotFound, format!("secret {name}")));
         }
-        for (other, service) in self
-            .routes_of_host(&route.host)
-            .filter(|(_, it)| it.id != id)
-        {
+        for (other, service) in self.routes_of_host(&route.host).filter(|(_, it)| it.id != id) {
             let (name, owner) = (other.name(), &service.spec.name);
             if other.path == route.path {
                 return conflict(format!(
@@ -193,19 +174,14 @@ impl State {
 
     /// Checks whether the present routes can use these settings.
     pub(crate) fn check_proxy_settings(&self, settings: &ProxySettings) -> Refused {
-        self.routes()
-            .next()
-            .map_or(Ok(()), |_| self.check_proxy_ports(settings, None))
+        self.routes().next().map_or(Ok(()), |_| self.check_proxy_ports(settings, None))
     }
 
     fn check_proxy_ports(&self, settings: &ProxySettings, ignored: Option<ServiceId>) -> Refused {
         for published_port in settings.ports() {
-            let mut holders = self
-                .allocations()
-                .port_holders(Protocol::Tcp, published_port);
-            let holder = holders
-                .find(|(id, _)| Some(*id) != ignored)
-                .and_then(|(id, _)| self.service(id));
+            let mut holders = self.allocations().port_holders(Protocol::Tcp, published_port);
+            let holder =
+                holders.find(|(id, _)| Some(*id) != ignored).and_then(|(id, _)| self.service(id));
             let port = PublishedPort {
                 published_port,
                 protocol: Protocol::Tcp,

@@ -85,9 +85,7 @@ impl Store {
 
     /// Subscribes to changes. To miss none, subscribe before reading the state.
     pub fn watch(&self) -> Watch {
-        Watch {
-            commits: self.commits.subscribe(),
-        }
+        Watch { commits: self.commits.subscribe() }
     }
 
     /// Applies a transaction. Only the Raft apply loop may call this, because there must be a
@@ -102,12 +100,7 @@ impl Store {
         self.state.store(state.clone());
         let changes = result?;
         if !changes.is_empty() {
-            let commit = Commit {
-                version,
-                state,
-                changes,
-                replaced: false,
-            };
+            let commit = Commit { version, state, changes, replaced: false };
             self.publish(commit);
         }
         Ok(())
@@ -122,18 +115,12 @@ impl Store {
         assert!(state.version() >= current, "snapshots are never older");
         let state = Arc::new(state);
         self.state.store(state.clone());
-        let commit = Commit {
-            version: state.version(),
-            state,
-            changes: vec![],
-            replaced: true,
-        };
+        let commit = Commit { version: state.version(), state, changes: vec![], replaced: true };
         self.publish(commit);
     }
 
     fn publish(&self, commit: Commit) {
-        self.last_change
-            .store(commit.version.index, Ordering::Relaxed);
+        self.last_change.store(commit.version.index, Ordering::Relaxed);
         // Sending fails if there is no watcher.
         drop(self.commits.send(Arc::new(commit)));
     }
@@ -168,9 +155,5 @@ impl Watch {
 }
 
 fn event(commit: Arc<Commit>) -> Event {
-    if commit.replaced {
-        Event::Resync
-    } else {
-        Event::Commit(commit)
-    }
+    if commit.replaced { Event::Resync } else { Event::Commit(commit) }
 }

@@ -99,9 +99,7 @@ impl SubnetAllocator {
         let chosen = |v4: bool| {
             let pools = network.spec.pools.iter();
             let pools = pools.filter(move |pool| matches!(pool.subnet, IpNet::V4(_)) == v4);
-            pools
-                .map(|pool| (pool.subnet, pool.gateway))
-                .collect::<Vec<_>>()
+            pools.map(|pool| (pool.subnet, pool.gateway)).collect::<Vec<_>>()
         };
         let (mut v4, mut v6) = (chosen(true), chosen(false));
         if v4.is_empty() {
@@ -152,8 +150,7 @@ impl SubnetAllocator {
             chosen.push(next);
         }
         chosen.truncate(count);
-        self.vnis
-            .extend(chosen.iter().map(|vni| (*vni, network.id)));
+        self.vnis.extend(chosen.iter().map(|vni| (*vni, network.id)));
         Ok(chosen)
     }
 }
@@ -170,14 +167,10 @@ impl Pools {
     fn of(state: &State) -> Self {
         let cluster = state.cluster();
         let given = cluster.map_or(&[][..], |cluster| &cluster.spec.network.pools);
-        let (v4, v6) = given
-            .iter()
-            .partition::<Vec<SubnetPool>, _>(|pool| matches!(pool.base, IpNet::V4(_)));
+        let (v4, v6) =
+            given.iter().partition::<Vec<SubnetPool>, _>(|pool| matches!(pool.base, IpNet::V4(_)));
         let or_default = |pools: &[SubnetPool], bases: &[IpNet], size| match pools {
-            [] => bases
-                .iter()
-                .map(|base| SubnetPool { base: *base, size })
-                .collect(),
+            [] => bases.iter().map(|base| SubnetPool { base: *base, size }).collect(),
             pools => pools.to_vec(),
         };
         let unique = unique_local(cluster.map(|cluster| cluster.id));
@@ -255,14 +248,9 @@ impl UsedRanges {
             self.add(piece);
             return Ok(piece);
         }
-        let texts: Vec<String> = pools
-            .iter()
-            .map(|pool| format!("{} in /{}", pool.base, pool.size))
-            .collect();
-        Err(Error::Exhausted {
-            family,
-            pools: texts.join(", "),
-        })
+        let texts: Vec<String> =
+            pools.iter().map(|pool| format!("{} in /{}", pool.base, pool.size)).collect();
+        Err(Error::Exhausted { family, pools: texts.join(", ") })
     }
 }
 
@@ -285,9 +273,7 @@ fn lowest(pool: SubnetPool, used: &Ranges) -> Option<IpNet> {
         return None;
     }
     let net = match pool.base {
-        IpNet::V4(_) => Ipv4Net::new(u32::try_from(at).ok()?.into(), pool.size)
-            .ok()?
-            .into(),
+        IpNet::V4(_) => Ipv4Net::new(u32::try_from(at).ok()?.into(), pool.size).ok()?.into(),
         IpNet::V6(_) => Ipv6Net::new(at.into(), pool.size).ok()?.into(),
     };
     Some(net)

@@ -18,10 +18,7 @@ impl LocalProposer {
     #[must_use]
     pub fn new(store: Store) -> Self {
         let version = store.state().version().index;
-        Self {
-            store,
-            version: Mutex::new(version),
-        }
+        Self { store, version: Mutex::new(version) }
     }
 }
 
@@ -31,13 +28,7 @@ impl Propose for LocalProposer {
         let mut version = self.version.lock().expect("no test panics while proposing");
         *version += 1;
         let index = Version { index: *version };
-        self.store.apply(
-            index,
-            &Transaction {
-                now: Timestamp::now(),
-                actions,
-            },
-        )?;
+        self.store.apply(index, &Transaction { now: Timestamp::now(), actions })?;
         Ok(index)
     }
 

@@ -102,18 +102,10 @@ pub enum Action {
     },
     /// Sets the replicas of a service, within its limits. Ignored unless the autoscaler owns the number. Neither
     /// of the service's versions changes, so that updates continue undisturbed.
-    Scale {
-        service: ServiceId,
-        replicas: u64,
-        scaling: Scaling,
-    },
+    Scale { service: ServiceId, replicas: u64, scaling: Scaling },
     /// Stores the state of a deployment. Ignored unless the service has this version. The version stays, because
     /// clients that have just read it would otherwise be refused.
-    Rollout {
-        service: ServiceId,
-        version: Version,
-        rollout: Rollout,
-    },
+    Rollout { service: ServiceId, version: Version, rollout: Rollout },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {
         /// ID of the node. Ignored if it does not exist.
@@ -144,10 +136,7 @@ pub struct Change {
 impl Change {
     /// The new object, or the removed one.
     pub fn object(&self) -> &Object {
-        self.new
-            .as_ref()
-            .or(self.old.as_ref())
-            .expect("a change has at least one side")
+        self.new.as_ref().or(self.old.as_ref()).expect("a change has at least one side")
     }
 }
 

@@ -23,10 +23,7 @@ impl State {
         let task = self.connectable(id)?;
         let network = self.network(attachment.network);
         let Some(network) = network else {
-            return Err((
-                RefusalReason::NotFound,
-                format!("network {}", attachment.network),
-            ));
+            return Err((RefusalReason::NotFound, format!("network {}", attachment.network)));
         };
         let name = &network.spec.name;
         let for_services = match task.is_local() {
@@ -51,30 +48,20 @@ impl State {
             ));
         }
         for address in &attachment.addresses {
-            let subnet = network
-                .subnets
-                .iter()
-                .find(|subnet| subnet.subnet == address.trunc());
+            let subnet = network.subnets.iter().find(|subnet| subnet.subnet == address.trunc());
             let is_given = |address| {
                 subnet.is_some_and(|subnet| AddressRange::of(network, subnet).contains(address))
             };
             if !is_given(address.addr()) {
-                let subnets: Vec<_> = network
-                    .subnets
-                    .iter()
-                    .map(|it| it.subnet.to_string())
-                    .collect();
+                let subnets: Vec<_> =
+                    network.subnets.iter().map(|it| it.subnet.to_string()).collect();
                 return conflict(format!(
                     "{} is not an available address of network {name}: its subnets are {}",
                     address.addr(),
                     subnets.join(", ")
                 ));
             }
-            if self
-                .allocations()
-                .holder(network.id, address.addr())
-                .is_some()
-            {
+            if self.allocations().holder(network.id, address.addr()).is_some() {
                 return Err((RefusalReason::Stale, format!("address {}", address.addr())));
             }
         }
@@ -150,10 +137,7 @@ impl State {
         let name = found.map_or_else(|| network.to_string(), |found| found.spec.name.clone());
         let conflict = |text| Err((RefusalReason::Conflict, text));
         if !task.attachments.iter().any(|one| one.network == network) {
-            return conflict(format!(
-                "task {} is not connected to network {name}",
-                task.name()
-            ));
+            return conflict(format!("task {} is not connected to network {name}", task.name()));
         }
         let mut requested = task.spec.networks.iter();
         let is_requested = requested.any(|one| one.target.id() == Some(network));

@@ -40,10 +40,7 @@ fn generate(directory: &Path) -> Result<()> {
     let mut files: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(&source)? {
         let path = entry?.path();
-        if path
-            .extension()
-            .is_some_and(|extension| extension == "proto")
-        {
+        if path.extension().is_some_and(|extension| extension == "proto") {
             files.push(path);
         }
     }
@@ -70,9 +67,7 @@ fn generate(directory: &Path) -> Result<()> {
         directory.join("decode_request.rs"),
         format!("match path {{\n{arms}    _ => None,\n}}\n"),
     )?;
-    let builder = BOXED
-        .iter()
-        .fold(tonic_prost_build::configure(), |it, path| it.boxed(path));
+    let builder = BOXED.iter().fold(tonic_prost_build::configure(), |it, path| it.boxed(path));
     builder
         // Ordered maps, because messages are compared by their bytes.
         .btree_map(".")

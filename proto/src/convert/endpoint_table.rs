@@ -25,10 +25,7 @@ messages! {
 impl Field<dispatcher::NetworkAlias> for (NetworkId, String) {
     fn encode(&self) -> dispatcher::NetworkAlias {
         let (network, name) = self;
-        dispatcher::NetworkAlias {
-            network_id: network.encode(),
-            name: name.clone(),
-        }
+        dispatcher::NetworkAlias { network_id: network.encode(), name: name.clone() }
     }
 
     fn decode(alias: dispatcher::NetworkAlias) -> Result<Self, ConvertError> {

@@ -38,10 +38,7 @@ impl TryFrom<events::Event> for Event {
     fn try_from(message: events::Event) -> Result<Self, ConvertError> {
         let kind: Result<EventKind, String> = message.kind.parse();
         Ok(Self {
-            index: EventIndex {
-                entry: message.entry,
-                number: message.number,
-            },
+            index: EventIndex { entry: message.entry, number: message.number },
             time: decode("time", message.time)?,
             kind: kind.map_err(|problem| ConvertError::new("kind", problem))?,
             action: message.action,

@@ -298,9 +298,7 @@ where
 
     fn decode(wire: BTreeMap<WK, WV>) -> Result<Self, ConvertError> {
         let pairs = wire.into_iter();
-        pairs
-            .map(|(k, v)| Ok((K::decode(k)?, V::decode(v)?)))
-            .collect()
+        pairs.map(|(k, v)| Ok((K::decode(k)?, V::decode(v)?))).collect()
     }
 }
 

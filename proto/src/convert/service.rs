@@ -69,22 +69,19 @@ impl Field<Option<Mode>> for ServiceMode {
         Some(match *self {
             Self::Replicated { replicas } => Mode::Replicated(objects::ReplicatedMode { replicas }),
             Self::Global {} => Mode::Global(objects::GlobalMode {}),
-            Self::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            } => Mode::ReplicatedJob(objects::ReplicatedJobMode {
-                max_concurrent,
-                total_completions,
-            }),
+            Self::ReplicatedJob { max_concurrent, total_completions } => {
+                Mode::ReplicatedJob(objects::ReplicatedJobMode {
+                    max_concurrent,
+                    total_completions,
+                })
+            }
             Self::GlobalJob {} => Mode::GlobalJob(objects::GlobalJobMode {}),
         })
     }
 
     fn decode(mode: Option<Mode>) -> Result<Self, ConvertError> {
         Ok(match mode {
-            Some(Mode::Replicated(mode)) => Self::Replicated {
-                replicas: mode.replicas,
-            },
+            Some(Mode::Replicated(mode)) => Self::Replicated { replicas: mode.replicas },
             Some(Mode::Global(_)) => Self::Global {},
             Some(Mode::ReplicatedJob(job)) => Self::ReplicatedJob {
                 max_concurrent: job.max_concurrent,

@@ -19,10 +19,7 @@ messages! {
 
 impl Field<StackSecret> for StackContent {
     fn encode(&self) -> StackSecret {
-        StackSecret {
-            spec: Some((&self.spec).into()),
-            sealed: self.data.encode(),
-        }
+        StackSecret { spec: Some((&self.spec).into()), sealed: self.data.encode() }
     }
 
     fn decode(message: StackSecret) -> Result<Self, ConvertError> {

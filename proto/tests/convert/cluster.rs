@@ -56,10 +56,7 @@ fn node_and_cluster_roundtrip() {
             is_unreachable: true,
             addr: Some("2001:db8::1".parse().unwrap()),
         },
-        manager_status: Some(ManagerStatus {
-            raft_id: u64::MAX,
-            addr: "10.0.0.1:2377".into(),
-        }),
+        manager_status: Some(ManagerStatus { raft_id: u64::MAX, addr: "10.0.0.1:2377".into() }),
         network_index: 0,
         certificate: NodeCertificate {
             keys: vec![KeyDigest([1; 32]), KeyDigest([2; 32])],
@@ -132,10 +129,7 @@ fn node_and_cluster_roundtrip() {
         feature_level: types::FEATURE_LEVEL,
         access: access(),
     };
-    assert_eq!(
-        Cluster::try_from(objects::Cluster::from(&cluster)),
-        Ok(cluster)
-    );
+    assert_eq!(Cluster::try_from(objects::Cluster::from(&cluster)), Ok(cluster));
 }
 
 fn access() -> types::access::Access {

@@ -24,46 +24,17 @@ fn errors_name_the_invalid_field() {
     let good = objects::Service::from(&service);
     let field = |message: objects::Service| Service::try_from(message).unwrap_err().field;
 
-    assert_eq!(
-        field(objects::Service {
-            id: "x".into(),
-            ..good.clone()
-        }),
-        "id"
-    );
-    assert_eq!(
-        field(objects::Service {
-            spec: None,
-            ..good.clone()
-        }),
-        "spec"
-    );
-    assert_eq!(
-        field(objects::Service {
-            trace: vec![1; 23],
-            ..good.clone()
-        }),
-        "trace"
-    );
+    assert_eq!(field(objects::Service { id: "x".into(), ..good.clone() }), "id");
+    assert_eq!(field(objects::Service { spec: None, ..good.clone() }), "spec");
+    assert_eq!(field(objects::Service { trace: vec![1; 23], ..good.clone() }), "trace");
     let mut bad = good.clone();
-    bad.spec
-        .as_mut()
-        .unwrap()
-        .task
-        .as_mut()
-        .unwrap()
-        .restart_policy
-        .as_mut()
-        .unwrap()
-        .condition = 99;
+    bad.spec.as_mut().unwrap().task.as_mut().unwrap().restart_policy.as_mut().unwrap().condition =
+        99;
     assert_eq!(field(bad), "spec.task.restart_policy.condition");
     let mut bad = good;
     bad.spec.as_mut().unwrap().task = None;
     assert_eq!(field(bad), "spec.task");
-    let unknown = objects::TaskStatus {
-        state: 1,
-        ..objects::TaskStatus::default()
-    };
+    let unknown = objects::TaskStatus { state: 1, ..objects::TaskStatus::default() };
     let error = TaskStatus::try_from(unknown).unwrap_err().to_string();
     assert_eq!(error, "state: 1 is not a task state");
 }

@@ -38,11 +38,7 @@ use swarm_proto::objects;
 
 fn meta() -> Meta {
     let at = |n| Timestamp(n);
-    Meta {
-        version: Version { index: 7 },
-        created_at: at(1),
-        updated_at: at(2),
-    }
+    Meta { version: Version { index: 7 }, created_at: at(1), updated_at: at(2) }
 }
 
 fn labels() -> types::Labels {
@@ -67,10 +63,7 @@ fn task_spec() -> TaskSpec {
                 search: vec!["a.example".into()],
                 options: vec!["ndots:2".into()],
             },
-            hosts: vec![HostAlias {
-                address: "10.0.0.1".parse().unwrap(),
-                name: "db".into(),
-            }],
+            hosts: vec![HostAlias { address: "10.0.0.1".parse().unwrap(), name: "db".into() }],
             stop_signal: "SIGINT".into(),
             stop_grace_period: Some(Duration::from_millis(5)),
             stop_delay: Some(Duration::from_secs(11)),
@@ -84,15 +77,10 @@ fn task_spec() -> TaskSpec {
                 volume: VolumeOptions {
                     no_copy: true,
                     labels: labels(),
-                    driver_config: DriverConfig {
-                        name: "nfs".into(),
-                        options: labels(),
-                    },
+                    driver_config: DriverConfig { name: "nfs".into(), options: labels() },
                     subpath: "a/b".into(),
                 },
-                image: ImageOptions {
-                    subpath: "c".into(),
-                },
+                image: ImageOptions { subpath: "c".into() },
                 tmpfs_exec: true,
                 tmpfs_options: vec!["uid=5".into()],
                 bind: BindOptions {
@@ -108,10 +96,7 @@ fn task_spec() -> TaskSpec {
             privileges: Privileges {
                 no_new_privileges: true,
                 writable_cgroups: true,
-                seccomp: SeccompOptions {
-                    mode: SeccompMode::Custom,
-                    profile: "{}".into(),
-                },
+                seccomp: SeccompOptions { mode: SeccompMode::Custom, profile: "{}".into() },
                 apparmor: AppArmorOptions {
                     mode: AppArmorMode::Disabled,
                     profile: "own".to_owned(),
@@ -136,11 +121,7 @@ fn task_spec() -> TaskSpec {
                 cgroup_permissions: "r".into(),
             }],
             device_cgroup_rules: vec!["c 1:3 r".into()],
-            ulimits: vec![Ulimit {
-                name: "nofile".into(),
-                soft: 1,
-                hard: -1,
-            }],
+            ulimits: vec![Ulimit { name: "nofile".into(), soft: 1, hard: -1 }],
             healthcheck: Some(Healthcheck {
                 test: vec!["CMD".into(), "true".into()],
                 interval: Duration::from_secs(1),
@@ -153,11 +134,7 @@ fn task_spec() -> TaskSpec {
             secrets: vec![],
         },
         resources: ResourceRequirements {
-            limits: Limits {
-                nano_cpus: 1,
-                memory_bytes: 2,
-                pids: 3,
-            },
+            limits: Limits { nano_cpus: 1, memory_bytes: 2, pids: 3 },
             reservations: Resources {
                 nano_cpus: 4,
                 memory_bytes: 5,
@@ -165,11 +142,7 @@ fn task_spec() -> TaskSpec {
             },
             swap_bytes: Some(-1),
             memory_swappiness: Some(60),
-            cpu: CpuOptions {
-                shares: 1,
-                cpuset_cpus: "0".into(),
-                cpuset_mems: "1".into(),
-            },
+            cpu: CpuOptions { shares: 1, cpuset_cpus: "0".into(), cpuset_mems: "1".into() },
             block_io: BlockIo {
                 weight: 10,
                 limits: vec![BlockIoLimit {
@@ -197,10 +170,7 @@ fn task_spec() -> TaskSpec {
             driver_options: Default::default(),
         }],
         force_update: 3,
-        log_driver: Some(LogDriver {
-            name: "syslog".into(),
-            options: labels(),
-        }),
+        log_driver: Some(LogDriver { name: "syslog".into(), options: labels() }),
     }
 }
 
@@ -242,19 +212,13 @@ fn service_roundtrips() {
     for mode in [
         ServiceMode::Replicated { replicas: 0 },
         ServiceMode::Global {},
-        ServiceMode::ReplicatedJob {
-            max_concurrent: 2,
-            total_completions: 5,
-        },
+        ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 5 },
         ServiceMode::GlobalJob {},
     ] {
         let service = Service {
             id: ServiceId::from_number(3),
             meta: meta(),
-            spec: ServiceSpec {
-                mode,
-                ..service_spec()
-            },
+            spec: ServiceSpec { mode, ..service_spec() },
             spec_version: Version { index: 6 },
             previous_spec: Some(service_spec()),
             registry_auth: Default::default(),
@@ -271,14 +235,8 @@ fn service_roundtrips() {
                 earlier_runs: 2,
             }),
             endpoint: Default::default(),
-            trace: Some(types::TraceContext {
-                trace_id: [1; 16],
-                span_id: [2; 8],
-            }),
-            trial: Some(types::trial::Trial {
-                share: 5,
-                ..Default::default()
-            }),
+            trace: Some(types::TraceContext { trace_id: [1; 16], span_id: [2; 8] }),
+            trial: Some(types::trial::Trial { share: 5, ..Default::default() }),
             rollout: Some(types::deployment::Rollout {
                 outcome: types::deployment::Outcome::Failed,
                 working: types::deployment::Working::Previous,
@@ -299,10 +257,7 @@ fn service_roundtrips() {
                 changes: types::SecretBytes::new(vec![7]),
             }),
         };
-        assert_eq!(
-            Service::try_from(objects::Service::from(&service)),
-            Ok(service)
-        );
+        assert_eq!(Service::try_from(objects::Service::from(&service)), Ok(service));
     }
 }
 

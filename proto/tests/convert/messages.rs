@@ -14,10 +14,7 @@ use types::{
 #[test]
 fn stack_roundtrips() {
     let content = |name: &str, data: Option<&[u8]>| StackContent {
-        spec: SecretSpec {
-            name: name.into(),
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { name: name.into(), ..SecretSpec::default() },
         data: data.map(|data| SecretBytes::new(data.to_vec())),
     };
     let stack = StackSpec {
@@ -27,10 +24,7 @@ fn stack_roundtrips() {
         configs: vec![content("site", Some(b""))],
         services: vec![ServiceSpec::default()],
     };
-    assert_eq!(
-        StackSpec::try_from(objects::StackSpec::from(&stack)),
-        Ok(stack)
-    );
+    assert_eq!(StackSpec::try_from(objects::StackSpec::from(&stack)), Ok(stack));
 }
 
 #[test]
@@ -119,10 +113,7 @@ fn logs_roundtrip() {
         tasks: [TaskId::from_number(2)].into(),
         nodes: [NodeId::from_number(3)].into(),
     };
-    assert_eq!(
-        LogSelector::from(logs::LogSelector::from(&selector)),
-        selector
-    );
+    assert_eq!(LogSelector::from(logs::LogSelector::from(&selector)), selector);
     let options = LogOptions {
         follow: true,
         tail: Some(4),

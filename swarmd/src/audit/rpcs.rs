@@ -236,11 +236,7 @@ async fn object(service: &str, method: &str, body: Body) -> Result<(Object, Body
     };
     // The service reports an invalid message.
     let (name, subject) = names.unwrap_or_default();
-    let object = Object {
-        kind,
-        name,
-        subject,
-    };
+    let object = Object { kind, name, subject };
     Ok((object, body))
 }
 

@@ -57,15 +57,7 @@ fn callers_with_write_access_can_read() {
         let may = |caller| callers.contains(&caller);
         assert!(!may(Caller::Reader) || may(Caller::Operator), "{path}");
         assert!(!may(Caller::Operator) || may(Caller::Local), "{path}");
-        let words = [
-            "Get",
-            "List",
-            "Watch",
-            "Inspect",
-            "ServiceLogs",
-            "ReadLogs",
-            "Wait",
-        ];
+        let words = ["Get", "List", "Watch", "Inspect", "ServiceLogs", "ReadLogs", "Wait"];
         let method = path.rsplit('/').next().unwrap_or(path);
         let looks = words.iter().any(|word| method.starts_with(word));
         let is_ca = path.starts_with("/swarm.ca.");
@@ -131,10 +123,7 @@ async fn filled() -> Store {
         demoted: [(NodeId::from_number(77), Timestamp::from_secs(10_000))].into(),
         ..Access::default()
     };
-    LocalProposer::new(store.clone())
-        .propose(vec![Action::Create(cluster.into())])
-        .await
-        .unwrap();
+    LocalProposer::new(store.clone()).propose(vec![Action::Create(cluster.into())]).await.unwrap();
     store
 }
 
@@ -144,33 +133,17 @@ async fn stored_role_overrides_certificate() {
     for (peer, expected) in [
         (node(NodeRole::Worker, 1, 20_000), CertificateStatus::Good),
         (node(NodeRole::Manager, 1, 20_000), CertificateStatus::Good),
-        (
-            node(NodeRole::Worker, 66, 20_000),
-            CertificateStatus::Removed,
-        ),
-        (
-            node(NodeRole::Manager, 66, 20_000),
-            CertificateStatus::Removed,
-        ),
-        (
-            node(NodeRole::Manager, 77, 9_999),
-            CertificateStatus::Demoted,
-        ),
-        (
-            node(NodeRole::Manager, 77, 10_000),
-            CertificateStatus::Demoted,
-        ),
+        (node(NodeRole::Worker, 66, 20_000), CertificateStatus::Removed),
+        (node(NodeRole::Manager, 66, 20_000), CertificateStatus::Removed),
+        (node(NodeRole::Manager, 77, 9_999), CertificateStatus::Demoted),
+        (node(NodeRole::Manager, 77, 10_000), CertificateStatus::Demoted),
         (node(NodeRole::Manager, 77, 10_001), CertificateStatus::Good),
         (node(NodeRole::Worker, 77, 9_999), CertificateStatus::Good),
         (client(ClientRole::Reader, 5), CertificateStatus::Good),
         (client(ClientRole::Operator, 5), CertificateStatus::Removed),
         (client(ClientRole::Reader, 6), CertificateStatus::Removed),
     ] {
-        assert_eq!(
-            certificate_status(&store.state(), &peer),
-            expected,
-            "{peer:?}"
-        );
+        assert_eq!(certificate_status(&store.state(), &peer), expected, "{peer:?}");
     }
 }
 
@@ -178,13 +151,7 @@ async fn stored_role_overrides_certificate() {
 fn without_cluster_state_only_node_certificates_are_accepted() {
     let state = Store::new().state();
     let manager = node(NodeRole::Manager, 1, 20_000);
-    assert_eq!(
-        certificate_status(&state, &manager),
-        CertificateStatus::Good
-    );
+    assert_eq!(certificate_status(&state, &manager), CertificateStatus::Good);
     let client = client(ClientRole::Operator, 5);
-    assert_eq!(
-        certificate_status(&state, &client),
-        CertificateStatus::Removed
-    );
+    assert_eq!(certificate_status(&state, &client), CertificateStatus::Removed);
 }

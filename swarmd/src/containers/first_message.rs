@@ -124,22 +124,13 @@ mod tests {
             env: vec!["PASSWORD=secret".to_owned()],
             ..StartExec::default()
         };
-        let exec = framed(&ExecRequest {
-            request: Some(Exec::Start(start)),
-        });
-        let input = framed(&ExecRequest {
-            request: Some(Exec::Input(b"secret".to_vec())),
-        });
+        let exec = framed(&ExecRequest { request: Some(Exec::Start(start)) });
+        let input = framed(&ExecRequest { request: Some(Exec::Input(b"secret".to_vec())) });
         let forward = framed(&ForwardRequest {
-            request: Some(Forward::Start(StartForward {
-                is_udp: true,
-                port: 53,
-            })),
+            request: Some(Forward::Start(StartForward { is_udp: true, port: 53 })),
         });
-        let read = framed(&ReadFilesRequest {
-            path: "/etc".to_owned(),
-            ..ReadFilesRequest::default()
-        });
+        let read =
+            framed(&ReadFilesRequest { path: "/etc".to_owned(), ..ReadFilesRequest::default() });
         let write = framed(&WriteFilesRequest {
             part: Some(Part::Options(WriteFilesOptions {
                 path: "/srv".to_owned(),
@@ -159,11 +150,7 @@ mod tests {
             ("Attach", &input, ""),
         ] {
             let sent = [&first[..], &input].concat();
-            let sent = if first.len() < 10 {
-                first.clone()
-            } else {
-                sent
-            };
+            let sent = if first.len() < 10 { first.clone() } else { sent };
             // The size of the parts that arrive differs from that of the messages.
             for size in [1, 7, 1000] {
                 let parts = sent.chunks(size).map(Bytes::copy_from_slice);

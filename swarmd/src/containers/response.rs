@@ -97,11 +97,7 @@ mod tests {
         for (frames, is_stopped, expected) in [
             (vec![data(), Ok(Frame::trailers(complete))], false, ""),
             (vec![data()], false, "lost the connection to node n2"),
-            (
-                vec![Err(Status::unknown("reset"))],
-                false,
-                "lost the connection",
-            ),
+            (vec![Err(Status::unknown("reset"))], false, "lost the connection"),
             (vec![data()], true, "is stopping"),
         ] {
             let stop = CancellationToken::new();

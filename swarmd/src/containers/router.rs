@@ -54,10 +54,7 @@ impl Target {
 
     fn new(api: ControlApi, found: &ContainerTarget) -> Result<Self, Error> {
         let node = api.container_node(found.node)?;
-        Ok(Self {
-            task: found.task,
-            other: node.map(|node| (api, node)),
-        })
+        Ok(Self { task: found.task, other: node.map(|node| (api, node)) })
     }
 }
 
@@ -88,10 +85,7 @@ impl ContainerRouter {
 
     /// All containers, for Docker's API, with which operators also create containers on this node.
     pub(crate) fn for_docker(&self) -> api_docker::Containers {
-        let router = Self {
-            is_open_to_operators: true,
-            ..self.clone()
-        };
+        let router = Self { is_open_to_operators: true, ..self.clone() };
         let router = api_docker::Router::new(super::Server::<_, 0>(router));
         api_docker::Containers::new(router, self.stop.clone())
     }
@@ -203,10 +197,7 @@ impl Respond for ContainerRouter {
     async fn respond(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
         let origin = request.extensions().get::<Origin>().copied();
         let origin = origin.ok_or_else(|| Status::internal("the caller is unknown"))?;
-        if !matches!(
-            origin.peer,
-            CallerIdentity::Local(_) | CallerIdentity::Client(_)
-        ) {
+        if !matches!(origin.peer, CallerIdentity::Local(_) | CallerIdentity::Client(_)) {
             let problem = "managers send requests to the node of the container";
             return Err(Status::failed_precondition(problem));
         }
@@ -225,8 +216,7 @@ impl Respond for ContainerRouter {
             && is_session
         {
             let object = object.as_ref().and_then(|object| object.to_str().ok());
-            self.audit
-                .refuse(&author, object.unwrap_or_default(), refused.message());
+            self.audit.refuse(&author, object.unwrap_or_default(), refused.message());
         }
         response
     }

@@ -35,11 +35,9 @@ impl Session {
         let (start, end) = request.events()?;
         let id = u128::from_be_bytes(OsRandom.bytes());
         let id = format!("{id:032x}");
-        let (object, name) = container
-            .as_ref()
-            .map_or((String::new(), String::new()), |it| {
-                (it.id.clone(), it.attribute("name").to_owned())
-            });
+        let (object, name) = container.as_ref().map_or((String::new(), String::new()), |it| {
+            (it.id.clone(), it.attribute("name").to_owned())
+        });
         let audit = Event::local(Timestamp::now(), EventKind::Audit, start, object)
             .with("type", EventKind::Container)
             .with("name", name)
@@ -67,12 +65,7 @@ impl Session {
             }
             ends.extend(end.map(|end| action(container, end)));
         }
-        Some(Self {
-            journal: journal.clone(),
-            ends,
-            detach,
-            exit_code,
-        })
+        Some(Self { journal: journal.clone(), ends, detach, exit_code })
     }
 }
 
@@ -83,8 +76,7 @@ impl Drop for Session {
         let detach = self.detach.take().filter(|_| self.exit_code.is_detached());
         for end in self.ends.drain(..).chain(detach) {
             let time = Timestamp::now();
-            self.journal
-                .report(Event { time, ..end }.with("exitCode", &code));
+            self.journal.report(Event { time, ..end }.with("exitCode", &code));
         }
     }
 }
@@ -95,10 +87,7 @@ fn is_exec_id(text: &str) -> bool {
 }
 
 fn action(event: Event, action: &str) -> Event {
-    Event {
-        action: action.to_owned(),
-        ..event
-    }
+    Event { action: action.to_owned(), ..event }
 }
 
 /// The actions that Docker reports at the start and the end of a request.
@@ -138,17 +127,12 @@ mod tests {
             &journal,
             &request,
             container,
-            Some(DockerExec {
-                id: &"e".repeat(64),
-                command: "ls".to_owned(),
-            }),
+            Some(DockerExec { id: &"e".repeat(64), command: "ls".to_owned() }),
             ExitCode::default(),
         ));
         let events = events.take().unwrap().events;
-        let shown: Vec<_> = events
-            .iter()
-            .map(|it| (it.kind.name(), &*it.action, it.attribute("user")))
-            .collect();
+        let shown: Vec<_> =
+            events.iter().map(|it| (it.kind.name(), &*it.action, it.attribute("user"))).collect();
         assert_eq!(
             shown,
             [
@@ -170,22 +154,12 @@ mod tests {
     fn end_of_an_attached_client_is_no_detach() {
         let journal = Journal::default();
         let mut events = journal.follow();
-        let request = ContainerRequest {
-            method: "Attach".to_owned(),
-            ..ContainerRequest::default()
-        };
+        let request =
+            ContainerRequest { method: "Attach".to_owned(), ..ContainerRequest::default() };
         let container = Some(Event::local(Timestamp(1), EventKind::Container, "", "5a"));
-        drop(Session::start(
-            &journal,
-            &request,
-            container,
-            None,
-            ExitCode::default(),
-        ));
+        drop(Session::start(&journal, &request, container, None, ExitCode::default()));
         let events = events.take().unwrap().events;
-        let of_container = events
-            .iter()
-            .filter(|event| event.kind == EventKind::Container);
+        let of_container = events.iter().filter(|event| event.kind == EventKind::Container);
         let actions: Vec<&str> = of_container.map(|event| event.action.as_str()).collect();
         assert_eq!(actions, ["attach"]);
     }

@@ -92,10 +92,7 @@ impl Listener {
             let issued = issued.inspect_err(|error| tracing::debug!(%error, "no certificate"));
             issued.ok()
         };
-        let tls = NamedTls {
-            node: manager.tls.clone(),
-            issue: Arc::new(issue),
-        };
+        let tls = NamedTls { node: manager.tls.clone(), issue: Arc::new(issue) };
         let admission = AcceptPolicy {
             is_bulk: false,
             connections: manager.connections.clone(),

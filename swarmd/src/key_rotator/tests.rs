@@ -31,37 +31,15 @@ fn key_actions_follow_from_key_file_state() {
         (file_state, desired(4, 6), now, (true, true)),
         // The store may lag behind the file.
         (file_state, desired(2, 4), now, (false, false)),
-        (
-            file_state,
-            desired(3, 5),
-            Timestamp(189 * DAY),
-            (false, false),
-        ),
-        (
-            file_state,
-            desired(3, 5),
-            Timestamp(190 * DAY),
-            (false, true),
-        ),
+        (file_state, desired(3, 5), Timestamp(189 * DAY), (false, false)),
+        (file_state, desired(3, 5), Timestamp(190 * DAY), (false, true)),
         // A clock that was set back is no reason for a rotation.
         (file_state, desired(3, 5), Timestamp(DAY), (false, false)),
-        (
-            KeyFileState {
-                is_rotating: true,
-                ..file_state
-            },
-            desired(3, 5),
-            now,
-            (false, true),
-        ),
+        (KeyFileState { is_rotating: true, ..file_state }, desired(3, 5), now, (false, true)),
     ];
     for (file_state, desired, now, expected) in table {
         let KeyActions { relock, rotate } = due(&file_state, &desired, now);
-        assert_eq!(
-            (relock, rotate),
-            expected,
-            "{file_state:?} {desired:?} {now:?}"
-        );
+        assert_eq!((relock, rotate), expected, "{file_state:?} {desired:?} {now:?}");
     }
 }
 
@@ -104,9 +82,7 @@ fn identity() -> Identity {
         role: NodeRole::Manager,
         node_id: NodeId::from_number(2),
     };
-    let chain = root
-        .issue(&key.csr_pem().unwrap(), &subject, Duration::ZERO, now)
-        .unwrap();
+    let chain = root.issue(&key.csr_pem().unwrap(), &subject, Duration::ZERO, now).unwrap();
     Identity::new(key, &chain, root.bundle().clone()).unwrap()
 }
 
@@ -115,9 +91,7 @@ async fn start(dir: &Path, files: &NodeFiles) -> (Raft, Arc<Bytes>) {
     let mut options = manager::raft::Options::new(dir.join("raft"), 7, key);
     options.pending_key = pending;
     let bytes = Arc::new(Bytes::default());
-    let raft = Raft::start(options, bytes.clone(), Arc::new(Unreachable))
-        .await
-        .unwrap();
+    let raft = Raft::start(options, bytes.clone(), Arc::new(Unreachable)).await.unwrap();
     (raft, bytes)
 }
 
@@ -165,9 +139,7 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
     files.save(&identity()).unwrap();
     let (raft, _) = start(&dir, &files).await;
     raft.bootstrap("127.0.0.1:1").await.unwrap();
-    raft.propose(b"before the snapshot, ".to_vec())
-        .await
-        .unwrap();
+    raft.propose(b"before the snapshot, ".to_vec()).await.unwrap();
     raft.snapshot_now().await.unwrap();
     while !dir.join("raft/snapshot").exists() {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -190,19 +162,12 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
         events: EventLog::default(),
         progress,
     };
-    let keys = [
-        UnlockKey::generate().unwrap(),
-        UnlockKey::generate().unwrap(),
-    ];
+    let keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
     let (first, second) = (keys[0].reveal().to_string(), keys[1].reveal().to_string());
     let settings = [(first, 1, 1), (second, 2, 2), (String::new(), 3, 3)];
     let mut last = ClusterLock::default();
     for (unlock_key, key_version, data_key_epoch) in settings {
-        last = ClusterLock {
-            unlock_key,
-            key_version,
-            data_key_epoch,
-        };
+        last = ClusterLock { unlock_key, key_version, data_key_epoch };
         let exposed = Notify::new();
         rotator.follow(&mut None, &last, &exposed).await.unwrap();
         let was_notified = futures::FutureExt::now_or_never(exposed.notified()).is_some();
@@ -230,17 +195,10 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
             events: EventLog::default(),
             progress: Arc::new(|_| ()),
         };
-        rotator
-            .follow(&mut None, &last, &Notify::new())
-            .await
-            .unwrap();
+        rotator.follow(&mut None, &last, &Notify::new()).await.unwrap();
         let file_state = rotator.read().await.unwrap();
         assert_eq!(
-            (
-                file_state.key_version,
-                file_state.data_key_epoch,
-                file_state.is_rotating
-            ),
+            (file_state.key_version, file_state.data_key_epoch, file_state.is_rotating),
             (3, 3, false),
             "after {step:?}"
         );

@@ -23,24 +23,15 @@ pub(super) static GROUP: Group = Group {
 const SERVICE: &[&str] = &["service"];
 
 const FAMILIES: &[Family] = &[
-    gauge(
-        "swarm_cluster_nodes",
-        "Number of nodes",
-        &["state"],
-        |it, out| {
-            let states = [
-                NodeState::Ready,
-                NodeState::Down,
-                NodeState::Disconnected,
-                NodeState::Unknown,
-            ];
-            let Some(state) = state(it) else { return };
-            for node_state in states {
-                let nodes = state.nodes().filter(|node| node.status.state == node_state);
-                out.add([&node_state.to_string()], nodes.count());
-            }
-        },
-    ),
+    gauge("swarm_cluster_nodes", "Number of nodes", &["state"], |it, out| {
+        let states =
+            [NodeState::Ready, NodeState::Down, NodeState::Disconnected, NodeState::Unknown];
+        let Some(state) = state(it) else { return };
+        for node_state in states {
+            let nodes = state.nodes().filter(|node| node.status.state == node_state);
+            out.add([&node_state.to_string()], nodes.count());
+        }
+    }),
     gauge(
         "swarm_cluster_node_ready",
         "1 if the node is ready",
@@ -59,31 +50,19 @@ const FAMILIES: &[Family] = &[
         |it, out| {
             let Some(state) = state(it) else { return };
             let mut counts = BTreeMap::<TaskState, usize>::new();
-            state
-                .tasks()
-                .for_each(|task| *counts.entry(task.status.state).or_default() += 1);
+            state.tasks().for_each(|task| *counts.entry(task.status.state).or_default() += 1);
             for task_state in TaskState::ALL {
                 let count = counts.get(&task_state).copied().unwrap_or(0);
                 out.add([task_state.as_str()], count);
             }
         },
     ),
-    gauge(
-        "swarm_service_desired_tasks",
-        "Desired number of tasks",
-        SERVICE,
-        |it, out| {
-            services(it, out, |view| view.desired_tasks);
-        },
-    ),
-    gauge(
-        "swarm_service_running_tasks",
-        "Number of running tasks",
-        SERVICE,
-        |it, out| {
-            services(it, out, |view| view.running_tasks);
-        },
-    ),
+    gauge("swarm_service_desired_tasks", "Desired number of tasks", SERVICE, |it, out| {
+        services(it, out, |view| view.desired_tasks);
+    }),
+    gauge("swarm_service_running_tasks", "Number of running tasks", SERVICE, |it, out| {
+        services(it, out, |view| view.running_tasks);
+    }),
     gauge(
         "swarm_service_update_paused",
         "1 if the last update or rollback was paused after failures",
@@ -98,16 +77,11 @@ const FAMILIES: &[Family] = &[
             });
         },
     ),
-    gauge(
-        "swarm_service_trial_step",
-        "Present step of a trial, from 1",
-        SERVICE,
-        |it, out| {
-            for (service, trial) in trials(it) {
-                out.add([&service.spec.name], u64::from(trial.passed_steps) + 1);
-            }
-        },
-    ),
+    gauge("swarm_service_trial_step", "Present step of a trial, from 1", SERVICE, |it, out| {
+        for (service, trial) in trials(it) {
+            out.add([&service.spec.name], u64::from(trial.passed_steps) + 1);
+        }
+    }),
     gauge(
         "swarm_service_trial_share_ratio",
         "Share of new connections for the candidates of a trial",
@@ -160,27 +134,19 @@ const FAMILIES: &[Family] = &[
                 let subnets = network.subnets.iter();
                 let free = subnets.map(|subnet| state.allocations().free(network, subnet));
                 if let Some(free) = free.min() {
-                    out.add(
-                        [&network.spec.name],
-                        u64::try_from(free).unwrap_or(u64::MAX),
-                    );
+                    out.add([&network.spec.name], u64::try_from(free).unwrap_or(u64::MAX));
                 }
             }
         },
     ),
-    gauge(
-        "swarm_published_ports",
-        "Ports that services publish",
-        &["protocol"],
-        |it, out| {
-            let Some(state) = state(it) else { return };
-            for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
-                let ports = state.services().flat_map(|service| &service.endpoint.ports);
-                let count = ports.filter(|port| port.protocol == protocol).count();
-                out.add([&protocol.to_string()], count);
-            }
-        },
-    ),
+    gauge("swarm_published_ports", "Ports that services publish", &["protocol"], |it, out| {
+        let Some(state) = state(it) else { return };
+        for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
+            let ports = state.services().flat_map(|service| &service.endpoint.ports);
+            let count = ports.filter(|port| port.protocol == protocol).count();
+            out.add([&protocol.to_string()], count);
+        }
+    }),
 ];
 
 fn state(it: &Scrape) -> Option<&State> {

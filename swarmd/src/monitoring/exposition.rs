@@ -25,10 +25,7 @@ pub(super) struct Exposition {
 
 impl Exposition {
     pub(super) fn new(open_metrics: String) -> Self {
-        Self {
-            text: to_text(&open_metrics).into(),
-            open_metrics: open_metrics.into(),
-        }
+        Self { text: to_text(&open_metrics).into(), open_metrics: open_metrics.into() }
     }
 
     /// The response to a request with these headers.

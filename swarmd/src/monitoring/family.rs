@@ -46,13 +46,7 @@ pub(super) const fn gauge(
     labels: &'static [&'static str],
     read: fn(&Scrape, &mut Samples<'_>),
 ) -> Family {
-    Family {
-        name,
-        help,
-        kind: Kind::Gauge,
-        labels,
-        read,
-    }
+    Family { name, help, kind: Kind::Gauge, labels, read }
 }
 
 /// Defines a value that only increases, until the daemon restarts.
@@ -62,10 +56,7 @@ pub(super) const fn counter(
     labels: &'static [&'static str],
     read: fn(&Scrape, &mut Samples<'_>),
 ) -> Family {
-    Family {
-        kind: Kind::Counter,
-        ..gauge(name, help, labels, read)
-    }
+    Family { kind: Kind::Counter, ..gauge(name, help, labels, read) }
 }
 
 impl Family {
@@ -127,10 +118,7 @@ impl Samples<'_> {
 
     /// Adds a histogram. Each bucket has its upper bound, and the count above the previous one.
     pub(super) fn add_histogram(&mut self, labels: &[&str], sum: f64, buckets: &[(f64, u64)]) {
-        let count = buckets
-            .iter()
-            .map(|(_, count)| *count)
-            .fold(0, u64::saturating_add);
+        let count = buckets.iter().map(|(_, count)| *count).fold(0, u64::saturating_add);
         self.write(labels, |encoder| {
             encoder.encode_histogram::<NoLabelSet>(sum, count, buckets, None)
         });
@@ -141,12 +129,7 @@ impl Samples<'_> {
         labels: &[&str],
         encode: impl FnOnce(&mut MetricEncoder<'_>) -> fmt::Result,
     ) {
-        debug_assert_eq!(
-            labels.len(),
-            self.family.labels.len(),
-            "{}",
-            self.family.name
-        );
+        debug_assert_eq!(labels.len(), self.family.labels.len(), "{}", self.family.name);
         self.count += 1;
         if self.count > SERIES_MAX || self.result.is_err() {
             return;
@@ -155,10 +138,7 @@ impl Samples<'_> {
         let labels: Vec<(&str, String)> = names.zip(labels.iter().copied().map(label)).collect();
         self.result = match labels.is_empty() {
             true => encode(&mut self.encoder),
-            false => self
-                .encoder
-                .encode_family(&labels)
-                .and_then(|mut it| encode(&mut it)),
+            false => self.encoder.encode_family(&labels).and_then(|mut it| encode(&mut it)),
         };
     }
 }
@@ -187,10 +167,7 @@ impl Value for bool {
 }
 
 impl Value for u64 {
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "samples are floating-point numbers"
-    )]
+    #[expect(clippy::cast_precision_loss, reason = "samples are floating-point numbers")]
     fn number(self) -> f64 {
         self as f64
     }

@@ -14,62 +14,29 @@ pub(super) static GROUP: Group = Group {
 const LOOP: &[&str] = &["loop"];
 
 const FAMILIES: &[Family] = &[
-    gauge(
-        "swarm_raft_has_leader",
-        "1 if the Raft group has a leader",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.raft.leader.is_some());
-        },
-    ),
-    gauge(
-        "swarm_raft_is_leader",
-        "1 if this manager is the leader",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.raft.is_leader);
-        },
-    ),
-    gauge(
-        "swarm_raft_term",
-        "Number of the current term",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.raft.term);
-        },
-    ),
-    gauge(
-        "swarm_raft_log_index",
-        "Index of the last entry in the log",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.log.last_log);
-        },
-    ),
-    gauge(
-        "swarm_raft_applied_index",
-        "Index of the last applied entry",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.log.last_applied);
-        },
-    ),
-    gauge(
-        "swarm_raft_members",
-        "Members of the Raft group",
-        &["role"],
-        |it, out| {
-            if let Some(manager) = &it.manager {
-                for (role, is_voter) in [("voter", true), ("learner", false)] {
-                    let members = manager.raft.members.iter();
-                    out.add(
-                        [role],
-                        members.filter(|member| member.voter == is_voter).count(),
-                    );
-                }
+    gauge("swarm_raft_has_leader", "1 if the Raft group has a leader", &[], |it, out| {
+        manager(it, out, |manager| manager.raft.leader.is_some());
+    }),
+    gauge("swarm_raft_is_leader", "1 if this manager is the leader", &[], |it, out| {
+        manager(it, out, |manager| manager.raft.is_leader);
+    }),
+    gauge("swarm_raft_term", "Number of the current term", &[], |it, out| {
+        manager(it, out, |manager| manager.raft.term);
+    }),
+    gauge("swarm_raft_log_index", "Index of the last entry in the log", &[], |it, out| {
+        manager(it, out, |manager| manager.log.last_log);
+    }),
+    gauge("swarm_raft_applied_index", "Index of the last applied entry", &[], |it, out| {
+        manager(it, out, |manager| manager.log.last_applied);
+    }),
+    gauge("swarm_raft_members", "Members of the Raft group", &["role"], |it, out| {
+        if let Some(manager) = &it.manager {
+            for (role, is_voter) in [("voter", true), ("learner", false)] {
+                let members = manager.raft.members.iter();
+                out.add([role], members.filter(|member| member.voter == is_voter).count());
             }
-        },
-    ),
+        }
+    }),
     gauge(
         "swarm_raft_unreachable_members",
         "Members that do not respond to the leader; only on the leader",
@@ -93,89 +60,48 @@ const FAMILIES: &[Family] = &[
         &[],
         |it, out| manager(it, out, |manager| manager.log.commit_time),
     ),
-    gauge(
-        "swarm_store_version",
-        "Index of the last change of the store",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.state.version().index);
-        },
-    ),
-    gauge(
-        "swarm_store_objects",
-        "Number of stored objects",
-        &["kind"],
-        |it, out| {
-            if let Some(ManagerStatus { state, .. }) = &it.manager {
-                out.add(["node"], state.nodes().count());
-                out.add(["service"], state.services().count());
-                out.add(["task"], state.tasks_count());
-                out.add(["network"], state.networks().count());
-                out.add(["secret"], state.secrets().count());
-                out.add(["config"], state.configs().count());
-            }
-        },
-    ),
-    gauge(
-        "swarm_loop_last_run_timestamp_seconds",
-        "Time of the last run",
-        LOOP,
-        |it, out| {
-            for (name, last_run) in loops(it).filter_map(|it| Some((it.name, it.last_run?))) {
-                out.add([name], last_run);
-            }
-        },
-    ),
-    gauge(
-        "swarm_loop_lag",
-        "Number of log entries not processed yet",
-        LOOP,
-        |it, out| {
-            if let Some(leader) = it.leader() {
-                leader
-                    .loops
-                    .iter()
-                    .for_each(|it| out.add([it.name], it.lag));
-            }
-        },
-    ),
+    gauge("swarm_store_version", "Index of the last change of the store", &[], |it, out| {
+        manager(it, out, |manager| manager.state.version().index);
+    }),
+    gauge("swarm_store_objects", "Number of stored objects", &["kind"], |it, out| {
+        if let Some(ManagerStatus { state, .. }) = &it.manager {
+            out.add(["node"], state.nodes().count());
+            out.add(["service"], state.services().count());
+            out.add(["task"], state.tasks_count());
+            out.add(["network"], state.networks().count());
+            out.add(["secret"], state.secrets().count());
+            out.add(["config"], state.configs().count());
+        }
+    }),
+    gauge("swarm_loop_last_run_timestamp_seconds", "Time of the last run", LOOP, |it, out| {
+        for (name, last_run) in loops(it).filter_map(|it| Some((it.name, it.last_run?))) {
+            out.add([name], last_run);
+        }
+    }),
+    gauge("swarm_loop_lag", "Number of log entries not processed yet", LOOP, |it, out| {
+        if let Some(leader) = it.leader() {
+            leader.loops.iter().for_each(|it| out.add([it.name], it.lag));
+        }
+    }),
     gauge(
         "swarm_loop_queue_length",
         "Number of decisions that are not committed yet, or of messages not delivered yet",
         LOOP,
         |it, out| {
             if let Some(leader) = it.leader() {
-                leader
-                    .loops
-                    .iter()
-                    .for_each(|it| out.add([it.name], it.queue_length));
+                leader.loops.iter().for_each(|it| out.add([it.name], it.queue_length));
             }
         },
     ),
-    counter(
-        "swarm_loop_errors",
-        "Errors, including restarts",
-        LOOP,
-        |it, out| {
-            loops(it).for_each(|it| out.add([it.name], it.errors));
-        },
-    ),
-    counter(
-        "swarm_loop_restarts",
-        "Restarts after a panic",
-        LOOP,
-        |it, out| {
-            loops(it).for_each(|it| out.add([it.name], it.failures));
-        },
-    ),
-    gauge(
-        "swarm_dispatcher_sessions",
-        "Nodes connected to this manager",
-        &[],
-        |it, out| {
-            manager(it, out, |manager| manager.sessions);
-        },
-    ),
+    counter("swarm_loop_errors", "Errors, including restarts", LOOP, |it, out| {
+        loops(it).for_each(|it| out.add([it.name], it.errors));
+    }),
+    counter("swarm_loop_restarts", "Restarts after a panic", LOOP, |it, out| {
+        loops(it).for_each(|it| out.add([it.name], it.failures));
+    }),
+    gauge("swarm_dispatcher_sessions", "Nodes connected to this manager", &[], |it, out| {
+        manager(it, out, |manager| manager.sessions);
+    }),
 ];
 
 fn manager<V: Value>(it: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ManagerStatus) -> V) {

@@ -35,13 +35,8 @@ fn parse(process: &str, system: &str) -> Option<Process> {
     let fields: Vec<&str> = fields.split(' ').collect();
     // The first of these fields has number 3.
     let field = |number: usize| -> Option<u64> { fields.get(number - 3)?.parse().ok() };
-    let boot = system
-        .lines()
-        .find_map(|line| line.strip_prefix("btime "))?;
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "samples are floating-point numbers"
-    )]
+    let boot = system.lines().find_map(|line| line.strip_prefix("btime "))?;
+    #[expect(clippy::cast_precision_loss, reason = "samples are floating-point numbers")]
     let secs = |ticks: u64| ticks as f64 / clock_ticks_per_second() as f64;
     Some(Process {
         cpu_secs: secs(field(14)? + field(15)?),

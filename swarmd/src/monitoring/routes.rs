@@ -14,22 +14,12 @@ pub(super) static GROUP: Group = Group {
 };
 
 const FAMILIES: &[Family] = &[
-    gauge(
-        "swarm_proxy_up",
-        "1 if the proxy serves its ports",
-        &[],
-        |it, out| {
-            it.proxy.iter().for_each(|proxy| out.set(proxy.is_up));
-        },
-    ),
-    gauge(
-        "swarm_proxy_connections",
-        "Open connections of clients",
-        &[],
-        |it, out| {
-            it.proxy.iter().for_each(|proxy| out.set(proxy.connections));
-        },
-    ),
+    gauge("swarm_proxy_up", "1 if the proxy serves its ports", &[], |it, out| {
+        it.proxy.iter().for_each(|proxy| out.set(proxy.is_up));
+    }),
+    gauge("swarm_proxy_connections", "Open connections of clients", &[], |it, out| {
+        it.proxy.iter().for_each(|proxy| out.set(proxy.connections));
+    }),
     counter(
         "swarm_route_requests",
         "Requests by status class, such as `5xx`",
@@ -69,16 +59,7 @@ const FAMILIES: &[Family] = &[
 
 fn routes(it: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
     let routes = it.proxy.iter().flat_map(|proxy| &proxy.routes);
-    routes.map(|route| {
-        (
-            route,
-            if route.is_candidate {
-                "candidate"
-            } else {
-                "stable"
-            },
-        )
-    })
+    routes.map(|route| (route, if route.is_candidate { "candidate" } else { "stable" }))
 }
 
 fn certificates(it: &Scrape, out: &mut Samples<'_>, time: fn(&RouteStatus) -> Timestamp) {

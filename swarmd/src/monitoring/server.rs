@@ -36,11 +36,7 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn text(status: StatusCode, body: impl Into<Bytes>) -> Self {
-        Self {
-            status,
-            media_type: TEXT,
-            body: body.into(),
-        }
+        Self { status, media_type: TEXT, body: body.into() }
     }
 
     pub(super) fn with_media_type(self, media_type: &'static str) -> Self {

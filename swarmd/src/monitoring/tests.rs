@@ -36,24 +36,16 @@ fn names_follow_the_conventions_of_prometheus() {
     for family in families {
         let name = family.name;
         assert!(names.insert(name), "{name} is defined twice");
-        assert!(
-            name.starts_with("swarm_") || name.starts_with("process_"),
-            "{name}"
-        );
+        assert!(name.starts_with("swarm_") || name.starts_with("process_"), "{name}");
         let is_valid = |c: char| c.is_ascii_lowercase() || c == '_';
         assert!(name.chars().all(is_valid), "{name}");
         // Base units, and the suffix of counters is added.
-        for suffix in [
-            "_total", "_count", "_sum", "_bucket", "_ms", "_kib", "_percent",
-        ] {
+        for suffix in ["_total", "_count", "_sum", "_bucket", "_ms", "_kib", "_percent"] {
             assert!(!name.ends_with(suffix), "{name}");
         }
         let is_time = name.ends_with("_timestamp_seconds");
         assert!(!is_time || family.kind == Kind::Gauge, "{name}");
-        assert!(
-            !family.help.ends_with('.') && !family.help.contains('\n'),
-            "{name}"
-        );
+        assert!(!family.help.ends_with('.') && !family.help.contains('\n'), "{name}");
     }
 }
 
@@ -94,10 +86,7 @@ async fn only_reading_is_allowed() {
     ] {
         let response = request(address, &text).await.unwrap_or_default();
         let (head, end) = response.split_once("\r\n\r\n").unwrap_or_default();
-        assert!(
-            head.starts_with(&format!("HTTP/1.1 {status}")),
-            "{response:?}"
-        );
+        assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{response:?}");
         assert_eq!(end, body);
     }
 }
@@ -130,10 +119,7 @@ async fn clients_receive_the_format_that_they_accept() {
         let get = format!("GET /metrics HTTP/1.1\r\nHost: x\r\n{accept}\r\n");
         let response = request(address, &get).await.unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        assert!(
-            head.contains(&format!("content-type: {media_type}")),
-            "{head}"
-        );
+        assert!(head.contains(&format!("content-type: {media_type}")), "{head}");
         assert_eq!(body, expected, "{accept}");
     }
 }

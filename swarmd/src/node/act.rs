@@ -83,9 +83,7 @@ impl NodeActor {
             self.notices_tx.subscribe(),
             Arc::new(transfer.clone()),
         );
-        worker
-            .tasks()
-            .spawn_endless("volume moves", volumes.clone().run());
+        worker.tasks().spawn_endless("volume moves", volumes.clone().run());
         let services = Services {
             images: environment.image_service.clone(),
             volumes,
@@ -161,9 +159,8 @@ impl NodeActor {
     }
 
     pub(super) async fn adopt_issued(&mut self, issued: Issued) {
-        let was_expired = self
-            .identity()
-            .is_ok_and(|identity| identity.is_expired(Timestamp::now()));
+        let was_expired =
+            self.identity().is_ok_and(|identity| identity.is_expired(Timestamp::now()));
         let mut new = certificate(&issued.identity);
         if was_expired {
             // It has the old key. The next request is authenticated with this certificate, and
@@ -181,11 +178,7 @@ impl NodeActor {
 
     fn renewal_failed(&mut self, reason: String, is_unknown: bool, may_issue_own: bool) {
         tracing::info!(reason, "failed to renew certificate, retrying");
-        let error = RenewalError {
-            reason,
-            is_unknown,
-            may_issue_own,
-        };
+        let error = RenewalError { reason, is_unknown, may_issue_own };
         self.facts.renewal_failed(error, Timestamp::now());
     }
 
@@ -340,10 +333,7 @@ impl NodeActor {
             return;
         };
         let leaving = demote(&identity, manager);
-        if tokio::time::timeout(LEAVE_GROUP_TIMEOUT, leaving)
-            .await
-            .is_err()
-        {
+        if tokio::time::timeout(LEAVE_GROUP_TIMEOUT, leaving).await.is_err() {
             tracing::warn!("timed out leaving the Raft group, leaving anyway");
         }
     }

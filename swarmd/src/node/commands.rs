@@ -11,20 +11,14 @@ use crate::{Error, leave};
 impl NodeActor {
     pub(super) async fn handle(&mut self, command: Command, response: &mut Response) {
         match command {
-            Command::Leave {
-                force,
-                response: left,
-            } => match self.check_leave(force) {
+            Command::Leave { force, response: left } => match self.check_leave(force) {
                 Ok(()) => {
                     self.facts.request = Some(Request::Leave);
                     *response = Response::Left(left);
                 }
                 Err(error) => drop(left.send(Err(error))),
             },
-            Command::Unlock {
-                key,
-                response: unlocked,
-            } => {
+            Command::Unlock { key, response: unlocked } => {
                 let result = self.unlock(key).await;
                 drop(unlocked.send(result));
             }

@@ -46,12 +46,7 @@ pub(super) enum Action {
 pub(super) fn decide(facts: &Facts, now: Timestamp) -> Vec<Action> {
     match (facts.request, facts.manager) {
         (Some(Request::Stop), _) => return vec![Action::Stop],
-        (
-            Some(Request::Leave),
-            ManagerState::Running {
-                has_peers: true, ..
-            },
-        ) => {
+        (Some(Request::Leave), ManagerState::Running { has_peers: true, .. }) => {
             return vec![Action::LeaveRaftGroup, Action::DeleteState];
         }
         (Some(Request::Leave), _) => return vec![Action::DeleteState],
@@ -97,11 +92,7 @@ struct Plan {
 
 impl Plan {
     fn new(now: Timestamp) -> Self {
-        Self {
-            now,
-            actions: vec![],
-            wake_at: now.plus(WAIT_MAX),
-        }
+        Self { now, actions: vec![], wake_at: now.plus(WAIT_MAX) }
     }
 
     /// Adds an action that can fail or whose cause can return.
@@ -172,9 +163,7 @@ fn certificate_error(facts: &Facts, now: Timestamp) -> Option<String> {
     let reason = &error.reason;
     if certificate.is_expired(now) {
         let until = certificate.not_after;
-        return Some(format!(
-            "node certificate expired at {until} (local time {now}): {reason}"
-        ));
+        return Some(format!("node certificate expired at {until} (local time {now}): {reason}"));
     }
     if now < certificate.not_before {
         let from = certificate.not_before;

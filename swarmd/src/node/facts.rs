@@ -145,9 +145,7 @@ impl Facts {
     /// The managers sent a notice about this node.
     pub(super) fn noticed(&mut self, role: NodeRole, renew_now: bool) {
         self.is_known = true;
-        let requested = self
-            .certificate
-            .is_some_and(|it| it.role != role || renew_now);
+        let requested = self.certificate.is_some_and(|it| it.role != role || renew_now);
         if requested && !self.is_renewal_requested {
             // A request of the managers is no repetition.
             self.renewals = Attempts::default();
@@ -165,9 +163,7 @@ impl Facts {
             false => self.renewals = Attempts::default(),
         }
         self.role_changes = Attempts::default();
-        let was_worker = self
-            .certificate
-            .is_some_and(|old| old.role == NodeRole::Worker);
+        let was_worker = self.certificate.is_some_and(|old| old.role == NodeRole::Worker);
         self.is_promoted =
             certificate.role == NodeRole::Manager && (was_worker || self.is_promoted);
         self.certificate = Some(certificate);
@@ -235,10 +231,7 @@ impl Facts {
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
         let is_expired = self.certificate.is_some_and(|it| it.is_expired(now));
         let is_leaderless = matches!(self.manager, ManagerState::Running { is_led: false, .. });
-        let may_issue = self
-            .renewal_error
-            .as_ref()
-            .is_some_and(|it| it.may_issue_own);
+        let may_issue = self.renewal_error.as_ref().is_some_and(|it| it.may_issue_own);
         is_expired && is_leaderless && may_issue
     }
 }

@@ -41,10 +41,7 @@ impl NodeActor {
                 tracing::info!(?rejection, "manager rejected this node");
             }
         }
-        let failed = self
-            .worker
-            .as_ref()
-            .and_then(|it| it.failed().now_or_never());
+        let failed = self.worker.as_ref().and_then(|it| it.failed().now_or_never());
         if let Some(reason) = failed {
             tracing::error!(reason, "the agent has failed; containers keep running");
             self.stop_agent(false).await;
@@ -61,15 +58,10 @@ impl NodeActor {
         // Also if one of its background tasks has failed.
         let condition = manager.over().now_or_never();
         let status = manager.member().raft().current_status();
-        let is_open = matches!(
-            self.facts.manager,
-            ManagerState::Running { is_open: true, .. }
-        );
+        let is_open = matches!(self.facts.manager, ManagerState::Running { is_open: true, .. });
         self.facts.manager = ManagerState::Running {
             is_open,
-            is_led: status
-                .leader
-                .is_some_and(|leader| leader != status.member_id),
+            is_led: status.leader.is_some_and(|leader| leader != status.member_id),
             has_peers: status.members.iter().filter(|it| it.voter).count() > 1,
         };
         match condition {
@@ -91,10 +83,7 @@ impl NodeActor {
 
     async fn receive(&mut self, notice: NodeNotice) {
         if let Err(error) = self.trust(&notice.root_bundle_pem).await {
-            tracing::error!(
-                error = chain(&error),
-                "rejected root CA certificates sent by manager"
-            );
+            tracing::error!(error = chain(&error), "rejected root CA certificates sent by manager");
         }
         if !notice.managers.is_empty() && notice.managers != self.settings.managers {
             self.settings.managers.clone_from(&notice.managers);

@@ -27,11 +27,8 @@ impl NodeActor {
     /// that were replaced could otherwise form a quorum of the old group.
     pub(super) async fn has_missed_recovery(&self) -> bool {
         let known = self.settings.recovered_at;
-        let requests: FuturesUnordered<_> = self
-            .other_managers()
-            .into_iter()
-            .map(|addr| recovered_at(&self.tls, addr))
-            .collect();
+        let requests: FuturesUnordered<_> =
+            self.other_managers().into_iter().map(|addr| recovered_at(&self.tls, addr)).collect();
         let later = requests.any(|at| std::future::ready(at.is_some_and(|at| at > known)));
         let later = tokio::time::timeout(QUESTION_TIMEOUT, later).await;
         later.unwrap_or(false)
@@ -51,9 +48,8 @@ impl NodeActor {
         };
         let manager = manager.member();
         let state = manager.store().state();
-        let is_older = state
-            .cluster()
-            .is_some_and(|it| it.access.recovered_at < announced.recovered_at);
+        let is_older =
+            state.cluster().is_some_and(|it| it.access.recovered_at < announced.recovered_at);
         let members = &announced.managers;
         let is_replaced = !members.is_empty() && !members.contains_key(&manager.raft().member_id());
         if is_older && is_replaced {
@@ -77,10 +73,7 @@ impl NodeActor {
     /// # Errors
     /// If the other managers have no quorum. The log could then be the only copy of the state.
     pub(super) async fn discard_damaged_log(&mut self, damage: &Error) -> Result<(), Error> {
-        let unrepaired = |reason: String| Error::DamagedLog {
-            damage: chain(damage),
-            reason,
-        };
+        let unrepaired = |reason: String| Error::DamagedLog { damage: chain(damage), reason };
         // Issuing a certificate requires a quorum, to which this manager cannot contribute.
         let issued = certificate::renew(&self.tls, &self.other_managers()).await;
         let issued = issued.map_err(|error| unrepaired(chain(&error)))?;
@@ -88,10 +81,7 @@ impl NodeActor {
             self.adopt_issued(issued).await;
             return Err(unrepaired("this node was demoted".to_owned()));
         }
-        tracing::warn!(
-            damage = chain(damage),
-            "the Raft log is damaged: joining the group again"
-        );
+        tracing::warn!(damage = chain(damage), "the Raft log is damaged: joining the group again");
         self.adopt_issued(issued).await;
         self.keeps_log = true;
         self.delete_raft_log().await;
@@ -127,10 +117,7 @@ pub(super) fn is_damaged(error: &Error) -> bool {
 
 /// The last recovery that a manager knows.
 async fn recovered_at(tls: &Tls, addr: String) -> Option<u64> {
-    let options = DialOptions {
-        tcp_timeout: REACH_TIMEOUT,
-        ..DialOptions::default()
-    };
+    let options = DialOptions { tcp_timeout: REACH_TIMEOUT, ..DialOptions::default() };
     let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
     let mut client = CaClient::new(channel.ok()?);
     let root = client.get_root_certificate(GetRootCertificateRequest {});
@@ -164,10 +151,7 @@ mod tests {
         let started_at = Instant::now();
         assert_eq!(recovered_at(&tls, addr.to_string()).await, None);
         let delay = started_at.elapsed();
-        assert!(
-            delay >= REACH_TIMEOUT,
-            "the listener responded after {delay:?}"
-        );
+        assert!(delay >= REACH_TIMEOUT, "the listener responded after {delay:?}");
         assert!(delay < REACH_TIMEOUT * 2, "{delay:?}");
     }
 }

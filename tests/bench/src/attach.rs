@@ -41,9 +41,7 @@ pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Resul
     let options = network::Options::new(dir.join("network"));
     let network = node.inside(|| NetworkHandle::open(options).context("opening the network"))?;
     network.set_view(Arc::new(view()?));
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (datapath, service) = Datapath::new(datapath_client::Options {
         program: ProgramSource::Path(programs.swarmd.with_file_name("swarm-datapath")),
         socket: dir.join("datapath.sock"),
@@ -115,11 +113,7 @@ fn task(number: u32) -> TaskId {
 /// A network whose services run on another node.
 fn view() -> Result<NetworkInputs> {
     let subnet = |range: &str, gateway: &str| -> Result<Subnet> {
-        Ok(Subnet {
-            subnet: range.parse()?,
-            gateway: gateway.parse()?,
-            vni: 4096,
-        })
+        Ok(Subnet { subnet: range.parse()?, gateway: gateway.parse()?, vni: 4096 })
     };
     let object = types::Network {
         id: NetworkId::from_number(NETWORK),
@@ -152,18 +146,11 @@ fn view() -> Result<NetworkInputs> {
         services,
         peers: BTreeMap::from([(NodeId::from_number(OTHER), Arc::new(peer))]),
     };
-    Ok(NetworkInputs::new(
-        NodeId::from_number(OWN),
-        vec![own],
-        Arc::new(reach),
-    ))
+    Ok(NetworkInputs::new(NodeId::from_number(OWN), vec![own], Arc::new(reach)))
 }
 
 /// Services of the network and their tasks.
-type Others = (
-    BTreeMap<ServiceId, Arc<ServiceEndpoint>>,
-    BTreeMap<TaskId, Arc<TaskEndpoint>>,
-);
+type Others = (BTreeMap<ServiceId, Arc<ServiceEndpoint>>, BTreeMap<TaskId, Arc<TaskEndpoint>>);
 
 fn others() -> Result<Others> {
     let address = |third: u32, fourth: u32| -> Result<ipnet::IpNet> {

@@ -26,9 +26,8 @@ pub(crate) fn load_and_change(_: &Programs, results: &mut Results) -> Result<()>
     let namespace = Namespace::new()?;
     let mut balancer = Balancer::open(namespace.fd(), 1)?;
     balancer.replace(Services::new())?;
-    let services: Services = (0..SERVICES)
-        .map(|number| (frontend(number), service(number, BACKENDS)))
-        .collect();
+    let services: Services =
+        (0..SERVICES).map(|number| (frontend(number), service(number, BACKENDS))).collect();
     let mut loads = Vec::new();
     for _ in 0..LOADS {
         balancer.replace(Services::new())?;

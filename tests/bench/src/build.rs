@@ -177,11 +177,7 @@ fn repeat(runs: usize, mut run: impl FnMut() -> Result<f64>) -> Result<Vec<f64>>
 /// Overwrites the start of a file, which is created if missing.
 fn write_random(path: &Path, bytes: u64) -> Result<()> {
     let mut random = File::open("/dev/urandom")?.take(bytes);
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(path)?;
+    let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
     io::copy(&mut random, &mut file)?;
     Ok(())
 }

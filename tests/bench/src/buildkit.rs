@@ -17,12 +17,7 @@ pub(crate) fn compare(programs: &Programs, results: &mut Results) -> Result<()> 
     dockerd::import(node, "busybox:1", &busybox::archive(&[])?, &[])?;
     let docker = Docker::with(node, Client::DebianCli, &[Client::DebianBuildx]);
     let docker = docker.context("failed to download Docker's clients")?;
-    measure(
-        "buildkit",
-        lab.dir(),
-        &|| Ok(docker.command(&["build"])),
-        results,
-    )?;
+    measure("buildkit", lab.dir(), &|| Ok(docker.command(&["build"])), results)?;
     for result in ["unchanged", "files10000", "one_changed", "file500"] {
         let (ours, theirs) = (format!("build.{result}"), format!("buildkit.{result}"));
         results.ratio(&theirs, &ours);

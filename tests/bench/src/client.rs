@@ -44,15 +44,9 @@ pub(crate) async fn connect(socket: PathBuf) -> Result<ControlClient<Channel>> {
 pub(crate) async fn channel(socket: PathBuf) -> Result<Channel> {
     let connector = tower::service_fn(move |_| {
         let socket = socket.clone();
-        async move {
-            tokio::net::UnixStream::connect(socket)
-                .await
-                .map(TokioIo::new)
-        }
+        async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
     });
-    let channel = Endpoint::from_static("http://local")
-        .connect_with_connector(connector)
-        .await?;
+    let channel = Endpoint::from_static("http://local").connect_with_connector(connector).await?;
     Ok(channel)
 }
 
@@ -61,10 +55,7 @@ pub(crate) fn spec(name: &str, replicas: u64) -> ServiceSpec {
     ServiceSpec {
         name: name.to_owned(),
         task: Some(TaskSpec {
-            container: Some(ContainerSpec {
-                image: "web:1".into(),
-                ..Default::default()
-            }),
+            container: Some(ContainerSpec { image: "web:1".into(), ..Default::default() }),
             restart_policy: Some(RestartPolicy::default()),
             ..Default::default()
         }),
@@ -77,10 +68,7 @@ pub(crate) fn spec(name: &str, replicas: u64) -> ServiceSpec {
 pub(crate) fn creation(spec: ServiceSpec) -> CreateServiceRequest {
     CreateServiceRequest {
         spec: Some(spec),
-        image: Some(ImageOptions {
-            no_resolve: true,
-            ..ImageOptions::default()
-        }),
+        image: Some(ImageOptions { no_resolve: true, ..ImageOptions::default() }),
     }
 }
 
@@ -101,9 +89,7 @@ pub(crate) fn on_networks(mut spec: ServiceSpec, networks: &[&str]) -> ServiceSp
 impl Client {
     /// Connects to the daemon of a node.
     pub(crate) fn new(node: &Node) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let control = runtime.block_on(connect(node.socket()))?;
         Ok(Self { runtime, control })
     }
@@ -119,8 +105,7 @@ impl Client {
         let mut request = tonic::Request::new(creation(spec));
         request.set_timeout(limit);
         let call = self.control.create_service(request);
-        self.runtime
-            .block_on(async { tokio::time::timeout(limit, call).await })??;
+        self.runtime.block_on(async { tokio::time::timeout(limit, call).await })??;
         Ok(())
     }
 
@@ -149,86 +134,46 @@ impl Client {
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Result<()> {
-        let request = RemoveServiceRequest {
-            key: key.to_owned(),
-        };
-        self.runtime
-            .block_on(self.control.remove_service(request))?;
+        let request = RemoveServiceRequest { key: key.to_owned() };
+        self.runtime.block_on(self.control.remove_service(request))?;
         Ok(())
     }
 
     /// Tasks of a service, or all tasks if `service` is empty.
     pub(crate) fn tasks(&mut self, service: &str) -> Result<Vec<Task>> {
-        let services = if service.is_empty() {
-            vec![]
-        } else {
-            vec![service.to_owned()]
-        };
-        let request = ListTasksRequest {
-            services,
-            nodes: vec![],
-            filters: vec![],
-        };
-        Ok(self
-            .runtime
-            .block_on(self.control.list_tasks(request))?
-            .into_inner()
-            .tasks)
+        let services = if service.is_empty() { vec![] } else { vec![service.to_owned()] };
+        let request = ListTasksRequest { services, nodes: vec![], filters: vec![] };
+        Ok(self.runtime.block_on(self.control.list_tasks(request))?.into_inner().tasks)
     }
 
     /// Number of nodes in state READY.
     pub(crate) fn nodes_ready(&mut self) -> Result<usize> {
-        let response = self
-            .runtime
-            .block_on(self.control.list_nodes(ListNodesRequest::default()))?;
+        let response =
+            self.runtime.block_on(self.control.list_nodes(ListNodesRequest::default()))?;
         let ready = proto::objects::NodeState::Ready;
         let state = |view: &proto::control::NodeView| {
-            view.node
-                .as_ref()
-                .and_then(|node| node.status.as_ref())
-                .map(|status| status.state())
+            view.node.as_ref().and_then(|node| node.status.as_ref()).map(|status| status.state())
         };
-        Ok(response
-            .into_inner()
-            .nodes
-            .iter()
-            .filter(|view| state(view) == Some(ready))
-            .count())
+        Ok(response.into_inner().nodes.iter().filter(|view| state(view) == Some(ready)).count())
     }
 
     /// ID of the node with this hostname.
     pub(crate) fn node_id(&mut self, hostname: &str) -> Result<String> {
-        let response = self
-            .runtime
-            .block_on(self.control.list_nodes(ListNodesRequest::default()))?;
-        let mut nodes = response
-            .into_inner()
-            .nodes
-            .into_iter()
-            .filter_map(|view| view.node);
+        let response =
+            self.runtime.block_on(self.control.list_nodes(ListNodesRequest::default()))?;
+        let mut nodes = response.into_inner().nodes.into_iter().filter_map(|view| view.node);
         let node = nodes.find(|node| {
-            node.description
-                .as_ref()
-                .is_some_and(|description| description.hostname == hostname)
+            node.description.as_ref().is_some_and(|description| description.hostname == hostname)
         });
-        Ok(node
-            .with_context(|| format!("no node is called {hostname}"))?
-            .id)
+        Ok(node.with_context(|| format!("no node is called {hostname}"))?.id)
     }
 
     /// Waits until `count` tasks of a service run.
     pub(crate) fn wait_running(&mut self, service: &str, count: u64) -> Result<()> {
         self.wait(&format!("{count} tasks of {service}"), |client| {
-            let request = GetServiceRequest {
-                key: service.to_owned(),
-            };
-            let response = client
-                .runtime
-                .block_on(client.control.get_service(request))?;
-            let view = response
-                .into_inner()
-                .service
-                .context("the service is there")?;
+            let request = GetServiceRequest { key: service.to_owned() };
+            let response = client.runtime.block_on(client.control.get_service(request))?;
+            let view = response.into_inner().service.context("the service is there")?;
             Ok(view.running_tasks == count)
         })
     }

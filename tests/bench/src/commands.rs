@@ -18,9 +18,7 @@ pub(crate) fn own(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.add_node()?;
     lab.node(0).start_daemon()?;
-    measure(lab.node(0), |name, unit, runs| {
-        results.add(name, unit, runs)
-    })?;
+    measure(lab.node(0), |name, unit, runs| results.add(name, unit, runs))?;
     crate::run::one_by_one(lab.node(0), results)
 }
 
@@ -30,9 +28,7 @@ pub(crate) fn peer(programs: &Programs, results: &mut Results) -> Result<()> {
     dockerd::start(lab.node(0), &[])?;
     let version = swarm_e2e::docker::http::request(lab.node(0), "GET /version", "")?.json()?;
     eprintln!("# Docker {}", version["Version"]);
-    measure(lab.node(0), |name, unit, runs| {
-        results.add_peer(name, unit, runs)
-    })
+    measure(lab.node(0), |name, unit, runs| results.add_peer(name, unit, runs))
 }
 
 fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()> {
@@ -66,10 +62,6 @@ fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()>
     let start = Instant::now();
     let bytes = connection.get("/containers/log100/logs?stdout=1")?;
     ensure!(bytes >= 100_000_000, "only {bytes} bytes arrived");
-    add(
-        "docker.logs",
-        "MB/s",
-        vec![100.0 / start.elapsed().as_secs_f64()],
-    );
+    add("docker.logs", "MB/s", vec![100.0 / start.elapsed().as_secs_f64()]);
     Ok(())
 }

@@ -29,9 +29,7 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
     let swarm = SimulatedSwarm::start(200)?;
     let manager = &swarm.cluster.machines[0];
     for number in 0..100 {
-        swarm
-            .workers
-            .block_on(manager.create_service(&format!("s{number}"), 50))?;
+        swarm.workers.block_on(manager.create_service(&format!("s{number}"), 50))?;
     }
     let dashboard = Dashboard::of_socket(lab, browser, &manager.options().socket)?;
     let shows = |tasks: u64| {
@@ -91,29 +89,19 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
     // Includes those that have left the document, but are still held.
     let nodes = || {
         browser.devtools("HeapProfiler.collectGarbage", &json!({}))?;
-        browser.devtools("Memory.getDOMCounters", &json!({}))?["nodes"]
-            .as_f64()
-            .context("no count")
+        browser.devtools("Memory.getDOMCounters", &json!({}))?["nodes"].as_f64().context("no count")
     };
     let fewest_nodes =
         || (0..RUNS).try_fold(f64::MAX, |fewest, _| nodes().map(|it| it.min(fewest)));
     let last_line = || number("+log.lastChild.lastChild.data");
     longest_frame(5)?;
     let (before, first, start) = (fewest_nodes()?, last_line()?, Instant::now());
-    results.add(
-        "dashboard.flood.longest_frame",
-        "ms",
-        vec![longest_frame(30)?],
-    );
+    results.add("dashboard.flood.longest_frame", "ms", vec![longest_frame(30)?]);
     results.add(
         "dashboard.flood.lines",
         "lines/s",
         vec![(last_line()? - first) / start.elapsed().as_secs_f64()],
     );
-    results.add(
-        "dashboard.flood.growth",
-        "%",
-        vec![100.0 * (fewest_nodes()? / before - 1.0)],
-    );
+    results.add("dashboard.flood.growth", "%", vec![100.0 * (fewest_nodes()? / before - 1.0)]);
     Ok(())
 }

@@ -62,22 +62,12 @@ fn pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
     let mut connection = Connection::new(node)?;
     let runs = (0..RUNS).map(|_| rate(PINGS, |_| connection.get("/_ping").map(drop)));
     results.add("docker.ping", "requests/s", runs.collect::<Result<_>>()?);
-    for list in [
-        "/info",
-        "/nodes",
-        "/networks",
-        "/containers/json",
-        "/images/json",
-    ] {
+    for list in ["/info", "/nodes", "/networks", "/containers/json", "/images/json"] {
         connection.get(list)?;
     }
     drop(connection);
     std::thread::sleep(SETTLE);
-    results.add(
-        "docker.idle_memory",
-        "MiB",
-        vec![daemon_mib(node)? - before],
-    );
+    results.add("docker.idle_memory", "MiB", vec![daemon_mib(node)? - before]);
     Ok(())
 }
 
@@ -95,9 +85,7 @@ fn services(node: &Node, results: &mut Results) -> Result<()> {
     let (mut ours, mut floor) = (vec![], vec![]);
     let count = SERVICES / 2 / RUNS as u32;
     for run in 0..RUNS {
-        floor.push(rate(count, |n| {
-            grpc.create(spec(&format!("g{run}x{n}"), 0))
-        })?);
+        floor.push(rate(count, |n| grpc.create(spec(&format!("g{run}x{n}"), 0)))?);
         ours.push(rate(count, |n| {
             let body = pending(&format!("h{run}x{n}"), 0);
             http.call("POST /services/create", &body).map(drop)
@@ -106,11 +94,7 @@ fn services(node: &Node, results: &mut Results) -> Result<()> {
     results.add("docker.create", "services/s", ours);
     results.add("grpc.create", "services/s", floor);
     results.ratio("docker.create", "grpc.create");
-    results.add(
-        "docker.services1000",
-        "ms",
-        times(|| http.get("/services"))?,
-    );
+    results.add("docker.services1000", "ms", times(|| http.get("/services"))?);
     Ok(())
 }
 
@@ -126,19 +110,13 @@ fn waiting(node: &Node, results: &mut Results) -> Result<()> {
     for number in 0..WAITING {
         let (name, mut connection) = (format!("w{number}"), Connection::new(node)?);
         connection.call("POST /services/create", &pending(&name, 1))?;
-        let calls = [
-            format!("/services/{name}"),
-            tasks_of(&name),
-            "/nodes".to_owned(),
-        ];
+        let calls = [format!("/services/{name}"), tasks_of(&name), "/nodes".to_owned()];
         clients.push((connection, calls));
     }
     let (start, before) = (Instant::now(), node.cpu_time()?);
     for turn in 0..POLLS * WAITING {
         let (connection, calls) = &mut clients[(turn % WAITING) as usize];
-        calls
-            .iter()
-            .try_for_each(|call| connection.get(call).map(drop))?;
+        calls.iter().try_for_each(|call| connection.get(call).map(drop))?;
         std::thread::sleep((POLL_PERIOD * turn / WAITING).saturating_sub(start.elapsed()));
     }
     // Relative to the planned time, so that a daemon that falls behind does not look better.

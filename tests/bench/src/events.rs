@@ -29,10 +29,8 @@ pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result
     setrlimit(Resource::Nofile, Rlimit { current, maximum })?;
     let lab = swarm(programs, 1, 0)?;
     let node = lab.node(0);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()?;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let cost = runtime.block_on(readers(node))?;
     results.add("events.readers1000", "percent_of_a_core", vec![cost]);
 
@@ -52,10 +50,7 @@ async fn readers(node: &Node) -> Result<f64> {
     let expected = READERS as u64 * CHANGES_PER_SECOND * TIME.as_secs();
     let received = received.load(Ordering::Relaxed);
     // The last batches may still be on their way.
-    ensure!(
-        received > expected * 9 / 10,
-        "the readers received {received} of {expected} events"
-    );
+    ensure!(received > expected * 9 / 10, "the readers received {received} of {expected} events");
     Ok(with - without)
 }
 
@@ -74,14 +69,8 @@ async fn change(node: &Node) -> Result<f64> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / CHANGES_PER_SECOND as u32);
     for _ in 0..CHANGES_PER_SECOND * TIME.as_secs() / 2 {
         pace.tick().await;
-        let spec = proto::objects::ConfigSpec {
-            name: "config".to_owned(),
-            ..Default::default()
-        };
-        let request = CreateConfigRequest {
-            spec: Some(spec),
-            data: b"x".to_vec(),
-        };
+        let spec = proto::objects::ConfigSpec { name: "config".to_owned(), ..Default::default() };
+        let request = CreateConfigRequest { spec: Some(spec), data: b"x".to_vec() };
         control.create_config(request).await?;
         pace.tick().await;
         let key = "config".to_owned();

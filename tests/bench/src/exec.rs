@@ -55,8 +55,7 @@ fn with_container(programs: &Programs) -> Result<Lab> {
     lab.form_swarm(3, 0)?;
     lab.load_image(&ImageRecipe::busybox())?;
 
-    lab.node(2)
-        .ctl(&CREATE.split_ascii_whitespace().collect::<Vec<_>>())?;
+    lab.node(2).ctl(&CREATE.split_ascii_whitespace().collect::<Vec<_>>())?;
     Ok(lab)
 }
 
@@ -76,16 +75,9 @@ fn run(node: &Node, args: &[&str]) -> Result<()> {
 fn idle(node: &Node, results: &mut Results) -> Result<()> {
     let start = || -> Result<Child> {
         let mut command = node.ctl_command(&CAT);
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         child.stdin.as_mut().context("a pipe")?.write_all(b"x")?;
-        child
-            .stdout
-            .as_mut()
-            .context("a pipe")?
-            .read_exact(&mut [0])?;
+        child.stdout.as_mut().context("a pipe")?.read_exact(&mut [0])?;
         Ok(child)
     };
     let cpu = || -> Result<f64> {
@@ -133,11 +125,7 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
     results.add("cp.tls", "MB/s", limits);
     results.add("cp.tls_between_files", "MB/s", plain);
     results.ratio("cp.rate", "cp.tls");
-    results.add(
-        "cp.memory",
-        "MiB",
-        vec![memory.into_iter().fold(0.0, f64::max)],
-    );
+    results.add("cp.memory", "MiB", vec![memory.into_iter().fold(0.0, f64::max)]);
     Ok(())
 }
 
@@ -154,10 +142,7 @@ impl Daemon {
         let process = Path::new(&format!("/proc/{init}/root/proc")).join(pid.to_string());
         // Resets the peak, see proc(5).
         std::fs::write(process.join("clear_refs"), "5")?;
-        let mut daemon = Self {
-            process,
-            before_kib: 0,
-        };
+        let mut daemon = Self { process, before_kib: 0 };
         daemon.before_kib = daemon.peak_kib()?;
         Ok(daemon)
     }

@@ -34,9 +34,7 @@ pub(crate) fn leader(programs: &Programs, results: &mut Results) -> Result<()> {
             let mut tries = 0;
             client.wait("a write", |client| {
                 tries += 1;
-                Ok(client
-                    .try_create(spec(&format!("after{tries}"), 0), TRY_MAX)
-                    .is_ok())
+                Ok(client.try_create(spec(&format!("after{tries}"), 0), TRY_MAX).is_ok())
             })?;
             times.push(start.elapsed().as_secs_f64());
         }
@@ -87,18 +85,9 @@ pub(crate) fn join(programs: &Programs, results: &mut Results) -> Result<()> {
         let mut client = Client::new(lab.node(0))?;
         let start = Instant::now();
         let address = lab.node(index).address().to_string();
-        let args = [
-            "join",
-            "--token",
-            token.trim(),
-            "--advertise-addr",
-            &address,
-            &remote,
-        ];
+        let args = ["join", "--token", token.trim(), "--advertise-addr", &address, &remote];
         lab.node(index).ctl(&args)?;
-        client.wait("the node to be ready", |client| {
-            Ok(client.nodes_ready()? == run + 2)
-        })?;
+        client.wait("the node to be ready", |client| Ok(client.nodes_ready()? == run + 2))?;
         times.push(start.elapsed().as_secs_f64());
     }
     results.add("join.worker_ready", "s", times);
@@ -107,9 +96,7 @@ pub(crate) fn join(programs: &Programs, results: &mut Results) -> Result<()> {
 
 fn wait_ready(lab: &Lab, count: usize) -> Result<()> {
     let mut client = Client::new(lab.node(0))?;
-    client.wait("the nodes to be ready", |client| {
-        Ok(client.nodes_ready()? == count)
-    })
+    client.wait("the nodes to be ready", |client| Ok(client.nodes_ready()? == count))
 }
 
 /// Index of the leader.
@@ -117,9 +104,6 @@ pub(crate) fn leader_of(lab: &Lab) -> Result<usize> {
     let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
     let nodes = lab.node(0).ctl(&list)?;
     let name = nodes.lines().find_map(|line| line.strip_suffix(" Leader"));
-    let position = lab
-        .nodes()
-        .iter()
-        .position(|node| Some(node.name()) == name);
+    let position = lab.nodes().iter().position(|node| Some(node.name()) == name);
     position.with_context(|| format!("no leader in {nodes:?}"))
 }

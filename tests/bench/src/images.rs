@@ -32,10 +32,7 @@ pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
     let plain = layers(dir.path(), 1, ONE_BYTES)?.remove(0);
     for (name, program, suffix) in [("gzip", "gzip", "gz"), ("zstd", "zstd", "zst")] {
         let packed = PathBuf::from(format!("{}.{suffix}", plain.display()));
-        let status = Command::new(program)
-            .args(["-q", "-k", "-f"])
-            .arg(&plain)
-            .status();
+        let status = Command::new(program).args(["-q", "-k", "-f"]).arg(&plain).status();
         ensure!(status?.success(), "{program} failed");
         let (mut ours, mut floor) = (Vec::new(), Vec::new());
         for run in 0..RUNS {
@@ -104,17 +101,11 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
 
     drop(registry);
     let before = cpu_times(&lab)?;
-    let create = [
-        "service", "create", "-d", "--name", "large", "--mode", "global", &name,
-    ];
+    let create = ["service", "create", "-d", "--name", "large", "--mode", "global", &name];
     first.ctl(&create)?;
     wait_for("the image on all nodes", || {
         let list = first.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
-        Ok(if list.starts_with("5/5") {
-            Ok(())
-        } else {
-            Err(list)
-        })
+        Ok(if list.starts_with("5/5") { Ok(()) } else { Err(list) })
     })?;
     let after = cpu_times(&lab)?;
     let nodes = before.iter().zip(&after).skip(1);
@@ -214,9 +205,7 @@ fn write_by_hand(layers: &[PathBuf], dir: &Path) -> Result<()> {
                 })
             })
             .collect();
-        let results = workers
-            .into_iter()
-            .map(|worker| worker.join().expect("no thread panics"));
+        let results = workers.into_iter().map(|worker| worker.join().expect("no thread panics"));
         results.collect::<Result<()>>()
     })?;
     std::fs::remove_dir_all(to)?;

@@ -27,9 +27,7 @@ pub(crate) fn agents(_: &Programs, results: &mut Results) -> Result<()> {
         let store = cluster.managers[0].manager().context("it runs")?.store();
         let are_ready = |_: &Simulation| {
             let state = store.state();
-            let ready = state
-                .nodes()
-                .filter(|it| it.status.state == NodeState::Ready);
+            let ready = state.nodes().filter(|it| it.status.state == NodeState::Ready);
             ready.count() == AGENTS
         };
         cluster.until("all nodes are ready", are_ready).await;
@@ -51,22 +49,14 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
     let mut client = Client::new(lab.node(0))?;
     for number in 0..30 {
         let mut spec = spec(&format!("s{number}"), 10_000);
-        let placement = spec
-            .task
-            .get_or_insert_default()
-            .placement
-            .get_or_insert_default();
+        let placement = spec.task.get_or_insert_default().placement.get_or_insert_default();
         placement.constraints = vec!["node.labels.zone==none".to_owned()];
         client.create(spec)?;
         wait_until_idle(&lab)?;
     }
     ensure!(client.tasks("s29")?.len() == 10_000, "tasks are missing");
     let leader = leader_of(&lab)?;
-    results.add(
-        "tasks300000.memory",
-        "MiB",
-        vec![daemon_mib(lab.node(leader))?],
-    );
+    results.add("tasks300000.memory", "MiB", vec![daemon_mib(lab.node(leader))?]);
     // Three busy daemons on one machine answer late, which raises the timeouts for some seconds.
     for node in lab.nodes() {
         let factor = || node.ctl(&["info", "--format", "{{.Swarm.RaftTimeoutFactor}}"]);
@@ -84,11 +74,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
         tries += 1;
         Ok(client.create(spec(&format!("after{tries}"), 0)).is_ok())
     })?;
-    results.add(
-        "tasks300000.failover",
-        "s",
-        vec![start.elapsed().as_secs_f64()],
-    );
+    results.add("tasks300000.failover", "s", vec![start.elapsed().as_secs_f64()]);
     std::thread::sleep(AFTERWARD);
     let leaders = (elections(&lab) - before) as f64;
     results.add("tasks300000.new_leaders", "leaders", vec![leaders]);
@@ -96,12 +82,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
 }
 
 fn wait_until_idle(lab: &Lab) -> Result<()> {
-    let used = || {
-        lab.nodes()
-            .iter()
-            .map(|it| it.cpu_time())
-            .sum::<Result<Duration>>()
-    };
+    let used = || lab.nodes().iter().map(|it| it.cpu_time()).sum::<Result<Duration>>();
     for _ in 0..600 {
         let before = used()?;
         std::thread::sleep(LOOK_PAUSE * 2);
@@ -135,10 +116,6 @@ pub(crate) fn reads(programs: &Programs, results: &mut Results) -> Result<()> {
     let missing = runtime.block_on(futures::future::try_join_all((0..CLIENTS).map(client)))?;
     let rate = 10_000.0 / start.elapsed().as_secs_f64();
     results.add("reads.written_and_read_twice", "services/s", vec![rate]);
-    results.add(
-        "reads.missing",
-        "services",
-        vec![missing.into_iter().sum::<u32>().into()],
-    );
+    results.add("reads.missing", "services", vec![missing.into_iter().sum::<u32>().into()]);
     Ok(())
 }

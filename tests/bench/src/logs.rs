@@ -76,21 +76,15 @@ fn log_lines(node: &Node, name: &str, data: &Path) -> Result<(Duration, u64)> {
         let is_created = !id.is_empty() && dir.join(STATE_FILE).exists();
         Ok(if is_created { Ok(dir) } else { Err(id) })
     })?;
-    let mut reader = node
-        .ctl_command(&["service", "logs", "--follow", name])
-        .stdout(Stdio::piped())
-        .spawn()?;
+    let mut reader =
+        node.ctl_command(&["service", "logs", "--follow", name]).stdout(Stdio::piped()).spawn()?;
     let idle_kib = memory_kib(node, "VmRSS")?;
     let mut peak_kib = idle_kib;
     File::create(data.join(name))?;
     wait_for("the exit of the container", || {
         peak_kib = peak_kib.max(memory_kib(node, "VmRSS")?);
         let has_ended = dir.join(EXIT_FILE).exists();
-        Ok(if has_ended {
-            Ok(())
-        } else {
-            Err("it runs".to_owned())
-        })
+        Ok(if has_ended { Ok(()) } else { Err("it runs".to_owned()) })
     })?;
     let time = duration(&dir.join("log"))?;
     reader.kill()?;
@@ -133,7 +127,5 @@ fn duration(log_dir: &Path) -> Result<Duration> {
     }
     let expected = FILE_BYTES / LINE_BYTES * REPEATS;
     ensure!(count == expected, "{count} of {expected} lines were logged");
-    Ok(Duration::from_nanos(
-        last - first.context("there are lines")?,
-    ))
+    Ok(Duration::from_nanos(last - first.context("there are lines")?))
 }

@@ -18,15 +18,11 @@ pub(crate) const SETTLE: Duration = Duration::from_secs(3);
 pub(crate) fn idle_and_loaded(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 0)?;
     let node = lab.node(0);
-    measure(node, "idle_manager", |name, unit, runs| {
-        results.add(name, unit, runs)
-    })?;
+    measure(node, "idle_manager", |name, unit, runs| results.add(name, unit, runs))?;
     let mut client = Client::new(node)?;
     client.create(spec("m", 100))?;
     client.wait_running("m", 100)?;
-    measure(node, "tasks100", |name, unit, runs| {
-        results.add(name, unit, runs)
-    })
+    measure(node, "tasks100", |name, unit, runs| results.add(name, unit, runs))
 }
 
 /// The memory is the proportional set size of all programs, including the containers.
@@ -36,19 +32,11 @@ pub(crate) fn measure(
     mut add: impl FnMut(&str, &str, Vec<f64>),
 ) -> Result<()> {
     std::thread::sleep(SETTLE);
-    add(
-        &format!("cpu.{name}"),
-        "percent_of_a_core",
-        vec![idle_cpu(node)?],
-    );
+    add(&format!("cpu.{name}"), "percent_of_a_core", vec![idle_cpu(node)?]);
     let mut kib = node.memory_by_program()?;
     kib.remove("node-init");
     eprintln!("# KiB: {kib:?}");
-    add(
-        &format!("memory.{name}"),
-        "MiB",
-        vec![mib(kib.values().sum())],
-    );
+    add(&format!("memory.{name}"), "MiB", vec![mib(kib.values().sum())]);
     Ok(())
 }
 
@@ -71,17 +59,11 @@ pub(crate) fn anonymous_mib(node: &Node) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{init}/root/proc/{pid}/status"))?;
     let mut words = status.split_ascii_whitespace();
     words.find(|word| *word == "RssAnon:");
-    Ok(mib(words
-        .next()
-        .context("no RssAnon in the status")?
-        .parse()?))
+    Ok(mib(words.next().context("no RssAnon in the status")?.parse()?))
 }
 
 pub(crate) fn mib(kib: u64) -> f64 {
-    #[expect(
-        clippy::cast_precision_loss,
-        reason = "memory sizes are far below 2^52"
-    )]
+    #[expect(clippy::cast_precision_loss, reason = "memory sizes are far below 2^52")]
     let kib = kib as f64;
     kib / 1024.0
 }

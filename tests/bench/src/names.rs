@@ -38,14 +38,10 @@ pub(crate) fn responses(programs: &Programs, results: &mut Results) -> Result<()
 }
 
 fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let program = programs.swarmd.with_file_name("swarm-datapath");
-    let (handle, service) = Datapath::new(Options {
-        program: ProgramSource::Path(program),
-        socket: socket.clone(),
-    });
+    let (handle, service) =
+        Datapath::new(Options { program: ProgramSource::Path(program), socket: socket.clone() });
     let shutdown = CancellationToken::new();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn_on(service.run(shutdown), runtime.handle());
@@ -79,11 +75,7 @@ fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Resul
     results.add("dns.p99", "ms", latencies);
     let stream = datapath_client::connect(&socket)?;
     let pid = rustix::net::sockopt::socket_peercred(&stream)?.pid;
-    results.add(
-        "memory.datapath100",
-        "MiB",
-        vec![rss_mib(pid.as_raw_pid())?],
-    );
+    results.add("memory.datapath100", "MiB", vec![rss_mib(pid.as_raw_pid())?]);
     runtime.block_on(handle.end())?;
     Ok(())
 }
@@ -114,10 +106,8 @@ fn records() -> NetworkRecords {
 /// Sends queries from several containers at once. Returns the latency of each response.
 fn query_all(namespaces: &[Namespace]) -> Result<Vec<Duration>> {
     std::thread::scope(|scope| {
-        let clients: Vec<_> = namespaces
-            .iter()
-            .map(|namespace| scope.spawn(|| query(namespace)))
-            .collect();
+        let clients: Vec<_> =
+            namespaces.iter().map(|namespace| scope.spawn(|| query(namespace))).collect();
         let mut times = Vec::new();
         for client in clients {
             match client.join() {

@@ -37,9 +37,7 @@ fn burst(node: &Node, spec: &Value, name: &str, results: &mut Results) -> Result
     let cpu = node.cpu_time()?.saturating_sub(cpu_before).as_secs_f64() * 1000.0 / 100.0;
     let down = seconds(|| {
         call(node, "DELETE /services/s", &Value::Null)?;
-        wait("the containers to be gone", || {
-            Ok(node.pids_of("web")?.is_empty())
-        })
+        wait("the containers to be gone", || Ok(node.pids_of("web")?.is_empty()))
     })?;
     results.add_peer(&format!("{name}.created_to_running"), "s", vec![up]);
     results.add_peer(&format!("{name}.cpu_per_task"), "ms", vec![cpu]);
@@ -58,9 +56,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         let is_new = |task: &Value| before.iter().all(|old| old["ID"] != task["ID"]);
         let time = seconds(|| {
             node.signal(victim, 9)?;
-            wait("the replacement", || {
-                Ok(running_tasks(manager)?.iter().any(is_new))
-            })
+            wait("the replacement", || Ok(running_tasks(manager)?.iter().any(is_new)))
         })?;
         times.push(time * 1000.0);
     }
@@ -76,11 +72,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
             let node = get(node, &format!("/nodes/{}", node.name()));
             node.is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
         };
-        let leader = lab
-            .nodes()
-            .iter()
-            .position(is_leader)
-            .context("no leader")?;
+        let leader = lab.nodes().iter().position(is_leader).context("no leader")?;
         if silent {
             lab.node(leader).plug(false)?;
         }
@@ -154,11 +146,7 @@ fn writes(programs: &Programs, managers: usize, results: &mut Results) -> Result
         let time = seconds(|| create_services(lab.node(0), clients))?;
         #[expect(clippy::cast_precision_loss, reason = "a thousand is exact")]
         let rate = SERVICES as f64 / time;
-        results.add_peer(
-            &format!("store{managers}.{label}"),
-            "services/s",
-            vec![rate],
-        );
+        results.add_peer(&format!("store{managers}.{label}"), "services/s", vec![rate]);
     }
     Ok(())
 }
@@ -192,9 +180,7 @@ pub(crate) fn memory(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm::create(programs, 1, 0)?;
     let node = lab.node(0);
     let mut measure = |name| {
-        crate::memory::measure(node, name, |name, unit, runs| {
-            results.add_peer(name, unit, runs)
-        })
+        crate::memory::measure(node, name, |name, unit, runs| results.add_peer(name, unit, runs))
     };
     measure("idle_manager")?;
     run_service(node, &spec("m", 100))?;
@@ -212,11 +198,7 @@ pub(crate) fn throughput(programs: &Programs, results: &mut Results) -> Result<(
     run_service(lab.node(0), &swarm::on_overlay(lab.node(0), spec("t", 2))?)?;
     let (from, _) = task_network(lab.node(0))?;
     let (to, address) = task_network(lab.node(1))?;
-    results.add_peer(
-        "overlay.tcp",
-        "Gbit/s",
-        crate::throughput::rates([&from, &to], address)?,
-    );
+    results.add_peer("overlay.tcp", "Gbit/s", crate::throughput::rates([&from, &to], address)?);
     Ok(())
 }
 
@@ -228,10 +210,7 @@ fn task_network(node: &Node) -> Result<(Namespace, IpAddr)> {
     let init = node.pid().context("the node is on")?;
     let pid = *node.pids_of("web")?.first().context("the task runs")?;
     let namespace = Namespace::open(format!("/proc/{init}/root/proc/{pid}/ns/net"))?;
-    Ok((
-        namespace,
-        address.context("a task has an address")?.parse()?,
-    ))
+    Ok((namespace, address.context("a task has an address")?.parse()?))
 }
 
 fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {

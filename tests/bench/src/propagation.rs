@@ -83,9 +83,7 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
     for _ in 0..DEAD_RUNS {
         wait_for("gossip to include all nodes", || {
             let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log"))?;
-            let mut lines = log
-                .lines()
-                .filter(|line| line.contains("gossip membership changed"));
+            let mut lines = log.lines().filter(|line| line.contains("gossip membership changed"));
             let last = lines.next_back().unwrap_or_default().to_owned();
             let all_up = last.contains("3") && last.ends_with('0');
             Ok(if all_up { Ok(()) } else { Err(last) })

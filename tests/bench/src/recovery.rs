@@ -64,9 +64,7 @@ fn waiting(name: &str) -> ServiceSpec {
 }
 
 fn fill(node: &Node) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut running = tokio::task::JoinSet::new();
         for client in 0..CLIENTS {
@@ -88,9 +86,7 @@ fn fill(node: &Node) -> Result<()> {
     // The last services receive their tasks last.
     let last = format!("s{}", SERVICES - 1);
     let mut client = Client::new(node)?;
-    client.wait("all tasks", |client| {
-        Ok(client.tasks(&last)?.len() as u64 == TASKS_PER_SERVICE)
-    })
+    client.wait("all tasks", |client| Ok(client.tasks(&last)?.len() as u64 == TASKS_PER_SERVICE))
 }
 
 /// Measures an action, and the rate of writes meanwhile.

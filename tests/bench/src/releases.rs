@@ -63,9 +63,7 @@ fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
 /// From a fourfold load until a further task runs.
 fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
     let limit = |max: u32| {
-        lab.node(0).try_run(&format!(
-            "service update -d --autoscale max={max},cpu=0.1 web"
-        ))
+        lab.node(0).try_run(&format!("service update -d --autoscale max={max},cpu=0.1 web"))
     };
     let at = SocketAddr::new(lab.node(0).address(), 8080);
     let busy_ms = AtomicU64::new(8);
@@ -81,20 +79,13 @@ fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
         busy_ms.store(8, Ordering::Relaxed);
         limit(1)?;
         // Each run meets another phase of the reports.
-        std::thread::sleep(if run == 0 {
-            WARM_UP
-        } else {
-            CALM + run * 4 * REQUEST_PERIOD
-        });
+        std::thread::sleep(if run == 0 { WARM_UP } else { CALM + run * 4 * REQUEST_PERIOD });
         limit(8)?;
         let (start, mut client) = (Instant::now(), Client::new(lab.node(0))?);
         busy_ms.store(32, Ordering::Relaxed);
         eventually("growth", || {
             let statuses = client.tasks("web")?.into_iter().filter_map(|it| it.status);
-            Ok(statuses
-                .filter(|it| it.state == crate::client::RUNNING)
-                .count()
-                > 1)
+            Ok(statuses.filter(|it| it.state == crate::client::RUNNING).count() > 1)
         })?;
         Ok(start.elapsed().as_secs_f64())
     };

@@ -15,20 +15,13 @@ struct Target {
 }
 
 const fn target(name: &'static str, bound: f64) -> Target {
-    Target {
-        name,
-        bound,
-        floor: None,
-    }
+    Target { name, bound, floor: None }
 }
 
 impl Target {
     /// Adds a comparison with the physical limit.
     const fn above(self, floor: &'static str) -> Self {
-        Self {
-            floor: Some(floor),
-            ..self
-        }
+        Self { floor: Some(floor), ..self }
     }
 }
 
@@ -174,8 +167,7 @@ impl Results {
         self.ours.insert(name.to_owned(), (median, unit.to_owned()));
         self.fresh.push(name.to_owned());
         self.comparisons.add(name.to_owned(), unit, median);
-        self.comparisons
-            .add(format!("{name}.max"), unit, runs[runs.len() - 1]);
+        self.comparisons.add(format!("{name}.max"), unit, runs[runs.len() - 1]);
     }
 
     /// Adds the ratio of two results.
@@ -199,11 +191,7 @@ impl Results {
     pub(crate) fn difference(&mut self, name: &str, floor: &str) {
         let value = |of: &str| self.ours.get(of).cloned();
         if let (Some((value, unit)), Some((floor_value, _))) = (value(name), value(floor)) {
-            self.add(
-                &format!("{name}.difference"),
-                &unit,
-                vec![value - floor_value],
-            );
+            self.add(&format!("{name}.difference"), &unit, vec![value - floor_value]);
         }
     }
 
@@ -239,20 +227,13 @@ impl Results {
 
     /// Prints all targets and results to standard error, and ratios as results.
     pub(crate) fn summary(&self) {
-        eprintln!(
-            "# {:<30} {:>10} {:>12} {:>12}",
-            "result", "measured", "target", "Docker"
-        );
+        eprintln!("# {:<30} {:>10} {:>12} {:>12}", "result", "measured", "target", "Docker");
         for target in TARGETS {
             let Some((value, unit)) = self.ours.get(target.name) else {
                 continue;
             };
             let is_rate = is_rate(unit);
-            let kept = if is_rate {
-                *value >= target.bound
-            } else {
-                *value <= target.bound
-            };
+            let kept = if is_rate { *value >= target.bound } else { *value <= target.bound };
             let measured = self.peer.get(target.name);
             let docker = measured.map_or("-".to_owned(), |value| format!("{value:.3}"));
             let relation = if is_rate { '\u{2265}' } else { '\u{2264}' };
@@ -267,11 +248,7 @@ impl Results {
                 target.name, target.bound
             );
             if let Some(docker) = measured {
-                let ratio = if is_rate {
-                    value / docker
-                } else {
-                    docker / value
-                };
+                let ratio = if is_rate { value / docker } else { docker / value };
                 println!("ratio.{}: {ratio:.2} times_better", target.name);
             }
         }

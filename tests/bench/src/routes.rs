@@ -19,11 +19,8 @@ pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = crate::swarm(programs, 3, 0)?;
     let site = deploy(&lab)?;
     let idle = memory(&lab, "swarm-proxy")?;
-    let open: Vec<_> = lab.outside(|| {
-        (0..IDLE_CONNECTIONS)
-            .map(|_| site.idle(lab.node(0).address()))
-            .collect()
-    })?;
+    let open: Vec<_> =
+        lab.outside(|| (0..IDLE_CONNECTIONS).map(|_| site.idle(lab.node(0).address())).collect())?;
     let each = (memory(&lab, "swarm-proxy")? - idle) * 1024.0 / f64::from(IDLE_CONNECTIONS);
     drop(open);
     results.add("routes.memory_idle", "MiB", vec![idle]);
@@ -33,9 +30,7 @@ pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
         results.add(
             "routes.rollback_by_errors",
             "s",
-            (0..RUNS)
-                .map(|_| rollback(&lab, &site))
-                .collect::<Result<_>>()?,
+            (0..RUNS).map(|_| rollback(&lab, &site)).collect::<Result<_>>()?,
         );
         results.add("routes.new_among1000", "ms", new_routes(&lab)?);
         results.add("routes.lost_node_delay", "s", vec![lost_node(&lab, &site)?]);
@@ -45,15 +40,9 @@ pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
 
 /// Starts a task on each node, behind a route with HTTPS.
 fn deploy(lab: &Lab) -> Result<Site> {
-    let site = Site::https(
-        HOST,
-        &self_signed(lab.dir(), "shop", &format!("DNS:{HOST}"))?,
-    )?;
+    let site = Site::https(HOST, &self_signed(lab.dir(), "shop", &format!("DNS:{HOST}"))?)?;
     let nodes = lab.nodes().len();
-    lab.node(0).try_run(&format!(
-        "secret create shop {}/shop.pem",
-        lab.dir().display()
-    ))?;
+    lab.node(0).try_run(&format!("secret create shop {}/shop.pem", lab.dir().display()))?;
     lab.node(0).try_run(&format!(
         "service create -q --name web --replicas {nodes} --route {HOST},port=8080,tls=secret:shop \
          --update-failure-action rollback --rollback-monitor 0s --no-resolve-image web:1"
@@ -83,12 +72,8 @@ fn timed(lab: &Lab, site: &Site, path: &str) -> Result<f64> {
 
 /// Requests for 5 ms of work, with and without copies to a candidate that never answers.
 fn hanging_shadow(lab: &Lab, site: &Site, results: &mut Results) -> Result<()> {
-    let measure = || {
-        (0..600)
-            .map(|_| Ok(timed(lab, site, "/slow/5")? * 1e3))
-            .collect::<Result<_>>()
-            .map(p99)
-    };
+    let measure =
+        || (0..600).map(|_| Ok(timed(lab, site, "/slow/5")? * 1e3)).collect::<Result<_>>().map(p99);
     let (mut stable, mut shadowed) = (vec![], vec![]);
     for _ in 0..RUNS {
         lab.node(0).try_run("service update -q --env-add FAULT=hang --stop-grace-period 0s --update-steps 0%,shadow-100% web")?;
@@ -111,10 +96,7 @@ fn rollback(lab: &Lab, site: &Site) -> Result<f64> {
     let (mut errors, mut start) = (0, Instant::now());
     loop {
         ensure!(start.elapsed() < TIMEOUT, "no rollback");
-        match site
-            .request(lab.node(0).address(), "GET /", &["Cookie: swarm-trial=0"])?
-            .status
-        {
+        match site.request(lab.node(0).address(), "GET /", &["Cookie: swarm-trial=0"])?.status {
             200 if errors >= 100 => return Ok(start.elapsed().as_secs_f64()),
             500 if errors < 100 => (errors, start) = (errors + 1, Instant::now()),
             _ => {}
@@ -132,9 +114,8 @@ fn new_routes(lab: &Lab) -> Result<Vec<f64>> {
     }
     let run = |number| {
         let (host, start) = (format!("new{number}"), Instant::now());
-        lab.node(0).try_run(&format!(
-            "service update -d --route-add {host},port=8080,tls=off web"
-        ))?;
+        lab.node(0)
+            .try_run(&format!("service update -d --route-add {host},port=8080,tls=off web"))?;
         Site::http(&host).wait(lab, 0..3)?;
         Ok(start.elapsed().as_secs_f64() * 1e3)
     };
@@ -144,9 +125,7 @@ fn new_routes(lab: &Lab) -> Result<Vec<f64>> {
 /// The longest request after the node of a task has become silent. All of them must succeed.
 fn lost_node(lab: &Lab, site: &Site) -> Result<f64> {
     let longest = |count| {
-        (0..count).try_fold(0.0, |longest, _| {
-            Ok(timed(lab, site, "/slow/5")?.max(longest))
-        })
+        (0..count).try_fold(0.0, |longest, _| Ok(timed(lab, site, "/slow/5")?.max(longest)))
     };
     longest(30)?;
     lab.node(2).plug(false)?;

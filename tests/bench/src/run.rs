@@ -135,9 +135,7 @@ fn memory(node: &Node, results: &mut Results) -> Result<()> {
 pub(crate) fn program() -> objects::ContainerSpec {
     objects::ContainerSpec {
         image: IMAGE.into(),
-        command: [busybox::PROGRAM, "sleep", "100000"]
-            .map(str::to_owned)
-            .into(),
+        command: [busybox::PROGRAM, "sleep", "100000"].map(str::to_owned).into(),
         ..Default::default()
     }
 }
@@ -150,22 +148,14 @@ pub(crate) struct Local {
 
 impl Local {
     pub(crate) fn new(node: &Node) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let channel = runtime.block_on(channel(node.socket()))?;
-        Ok(Self {
-            runtime,
-            client: LocalContainersClient::new(channel),
-        })
+        Ok(Self { runtime, client: LocalContainersClient::new(channel) })
     }
 
     pub(crate) fn create(&self, count: usize) -> Result<()> {
         let spec = ContainerSpec {
-            task: Some(objects::TaskSpec {
-                container: Some(program()),
-                ..Default::default()
-            }),
+            task: Some(objects::TaskSpec { container: Some(program()), ..Default::default() }),
             ..Default::default()
         };
         self.each(count, |mut client, name| {
@@ -182,11 +172,7 @@ impl Local {
 
     pub(crate) fn remove(&self, count: usize) -> Result<()> {
         self.each(count, |mut client, key| async move {
-            let request = RemoveRequest {
-                key,
-                force: true,
-                ..Default::default()
-            };
+            let request = RemoveRequest { key, force: true, ..Default::default() };
             client.remove(request).await.map(drop)
         })
     }

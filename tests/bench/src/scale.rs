@@ -36,11 +36,7 @@ pub(crate) fn planners(_: &Programs, results: &mut Results) -> Result<()> {
             ("place_1000x100", demanding, 1_000, 100),
             ("place_10000x1", spec(), 10_000, 1),
         ] {
-            add(
-                name,
-                "tasks/s",
-                vec![place(nodes, &spec, services, replicas)?],
-            );
+            add(name, "tasks/s", vec![place(nodes, &spec, services, replicas)?]);
         }
     }
     Ok(())
@@ -67,10 +63,7 @@ fn place(nodes: usize, spec: &TaskSpec, services: usize, replicas: usize) -> Res
     leader.elect(|name| name == "scheduler");
     let took = seconds(|| leader.settle())?;
     let mut tasks = leader.state.tasks();
-    ensure!(
-        tasks.all(|task| task.node_id.is_some()),
-        "tasks are waiting"
-    );
+    ensure!(tasks.all(|task| task.node_id.is_some()), "tasks are waiting");
     Ok((services * replicas) as f64 / took)
 }
 
@@ -102,11 +95,7 @@ fn running(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
     std::fs::write("/proc/self/clear_refs", "5")?;
     let bytes = codec::encode_snapshot(&leader.state);
     add("encode", "s", vec![start.elapsed().as_secs_f64()]);
-    add(
-        "encode_memory",
-        "MB",
-        vec![(memory("VmHWM")? - before) / 1e6],
-    );
+    add("encode_memory", "MB", vec![(memory("VmHWM")? - before) / 1e6]);
     add("snapshot", "MB", vec![bytes.len() as f64 / 1e6]);
     let start = Instant::now();
     let decoded = codec::decode_snapshot(&bytes)?;
@@ -117,20 +106,14 @@ fn running(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
 
 /// Measures single changes, each until the planners and nodes have reacted.
 fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
-    let spread = leader
-        .state
-        .tasks()
-        .step_by(leader.state.tasks_count() / 5_000);
+    let spread = leader.state.tasks().step_by(leader.state.tasks_count() / 5_000);
     let mut tasks: Vec<TaskId> = spread.map(|task| task.id).collect();
     // Neighbors in the index would already be in the processor's cache.
     tasks.sort_by_key(|id| id.as_str().bytes().rev().collect::<Vec<_>>());
     let mut reports = |count: usize, state| {
         let tasks = tasks.split_off(tasks.len() - count).into_iter();
         let status = status(state);
-        tasks.map(move |task| Action::TaskStatus {
-            task,
-            status: status.clone(),
-        })
+        tasks.map(move |task| Action::TaskStatus { task, status: status.clone() })
     };
     let mut measure = |name: &str, per: f64, event: &mut dyn FnMut(&mut Leader) -> Result<()>| {
         let mut once = || seconds(|| event(leader).and_then(|()| leader.settle()));
@@ -138,15 +121,9 @@ fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
         add(name, "ms", runs.collect::<Result<_>>()?);
         anyhow::Ok(())
     };
-    measure("report", 1.0, &mut |it| {
-        it.commit(reports(1, TaskState::Running))
-    })?;
-    measure("report_in_batch", 100.0, &mut |it| {
-        it.commit(reports(100, TaskState::Running))
-    })?;
-    measure("task_fails", 1.0, &mut |it| {
-        it.commit(reports(1, TaskState::Failed))
-    })?;
+    measure("report", 1.0, &mut |it| it.commit(reports(1, TaskState::Running)))?;
+    measure("report_in_batch", 100.0, &mut |it| it.commit(reports(100, TaskState::Running)))?;
+    measure("task_fails", 1.0, &mut |it| it.commit(reports(1, TaskState::Failed)))?;
     let mut number = 0;
     let mut next = |leader: &Leader| {
         number += 7;
@@ -164,10 +141,7 @@ fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
         it.down.insert(node);
         it.commit([Action::NodeStatus {
             node,
-            status: NodeStatus {
-                state,
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { state, ..NodeStatus::default() },
             description: None,
         }])
     })

@@ -32,10 +32,7 @@ pub(crate) fn many_containers(programs: &Programs, results: &mut Results) -> Res
         let used = lab.node(0).cpu_time()?.saturating_sub(cpu_before);
         cpu.push(used.as_secs_f64() * 1000.0);
         let series = metrics.matches("\nswarm_container_memory_bytes{").count();
-        ensure!(
-            series == CONTAINERS as usize,
-            "{series} containers have metrics"
-        );
+        ensure!(series == CONTAINERS as usize, "{series} containers have metrics");
     }
     results.add("scrape1000.time", "ms", times);
     results.add("scrape1000.cpu", "ms", cpu);

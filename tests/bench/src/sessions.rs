@@ -35,9 +35,7 @@ use crate::results::Results;
 const EVENTS: u32 = 11;
 
 pub(crate) fn dispatcher(_: &Programs, results: &mut Results) -> Result<()> {
-    [1_000, 3_000, 10_000]
-        .into_iter()
-        .try_for_each(|nodes| run(nodes, Work::SmallChanges, results))
+    [1_000, 3_000, 10_000].into_iter().try_for_each(|nodes| run(nodes, Work::SmallChanges, results))
 }
 
 pub(crate) fn fanout(_: &Programs, results: &mut Results) -> Result<()> {
@@ -103,12 +101,8 @@ async fn measure(
     add("heartbeat", vec![heartbeats.await? / f64::from(nodes)]);
     propose((1..=10).map(|it| attached(it, it, 1)).collect()).await?;
     let events: [(&str, &dyn Fn(u32) -> Action); 3] = [
-        ("other_commit", &|it| {
-            Action::Create(task((nodes + it).into()).into())
-        }),
-        ("node_joins", &|it| {
-            Action::Create(node((nodes + it).into()).into())
-        }),
+        ("other_commit", &|it| Action::Create(task((nodes + it).into()).into())),
+        ("node_joins", &|it| Action::Create(node((nodes + it).into()).into())),
         ("task_on_10_nodes", &|it| attached(100 + it, 1 + it % 10, 1)),
     ];
     for (name, event) in events {
@@ -133,23 +127,13 @@ async fn start(
     let network = |number| Network {
         id: NetworkId::from_number(number),
         meta: types::Meta::default(),
-        spec: types::NetworkSpec {
-            name: format!("net{number}"),
-            ..types::NetworkSpec::default()
-        },
+        spec: types::NetworkSpec { name: format!("net{number}"), ..types::NetworkSpec::default() },
         subnets: vec![],
     };
-    let objects = [
-        cluster.into(),
-        service(1).into(),
-        network(1).into(),
-        network(2).into(),
-    ];
+    let objects = [cluster.into(), service(1).into(), network(1).into(), network(2).into()];
     let nodes = (1..=nodes).map(|number| node(number.into()).into());
     let objects = objects.into_iter().chain(nodes);
-    proposer
-        .propose(objects.map(Action::Create).collect())
-        .await?;
+    proposer.propose(objects.map(Action::Create).collect()).await?;
     let dispatcher = Dispatcher::new(Options {
         store,
         proposer: proposer.clone(),
@@ -161,16 +145,12 @@ async fn start(
     });
     let service = InterceptedService::new(dispatcher.clone().into_service(), identify);
     tasks.spawn(async move {
-        dispatcher
-            .run(CancellationToken::new(), LoopMonitor::default())
-            .await;
+        dispatcher.run(CancellationToken::new(), LoopMonitor::default()).await;
         Ok(())
     });
     let (connections, incoming) = mpsc::channel(1);
     let incoming = ReceiverStream::new(incoming).map(Ok::<_, std::io::Error>);
-    let serving = Server::builder()
-        .add_service(service)
-        .serve_with_incoming(incoming);
+    let serving = Server::builder().add_service(service).serve_with_incoming(incoming);
     tasks.spawn(async { Ok(serving.await?) });
     cost(async { Ok(()) }).await?;
     Ok((proposer, connections))

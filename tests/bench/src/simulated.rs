@@ -41,17 +41,11 @@ impl SimulatedSwarm {
         workers.block_on(async {
             for number in 1..nodes {
                 tokio::time::sleep(JOIN_PAUSE).await;
-                cluster
-                    .join(&format!("w{number}"), NodeRole::Worker)
-                    .await?;
+                cluster.join(&format!("w{number}"), NodeRole::Worker).await?;
             }
             cluster.ready(nodes).await
         })?;
-        Ok(Self {
-            cluster,
-            workers,
-            _leader: own,
-        })
+        Ok(Self { cluster, workers, _leader: own })
     }
 }
 
@@ -61,10 +55,7 @@ pub(crate) fn percentages() -> Result<Vec<f64>> {
     let period = |_| {
         let (start, before) = (Instant::now(), leader_time()?);
         std::thread::sleep(PERIOD);
-        Ok(leader_time()?
-            .saturating_sub(before)
-            .div_duration_f64(start.elapsed())
-            * 100.0)
+        Ok(leader_time()?.saturating_sub(before).div_duration_f64(start.elapsed()) * 100.0)
     };
     (0..3).map(period).collect()
 }
@@ -75,11 +66,7 @@ fn leader_time() -> Result<Duration> {
         let read = |file: &str| std::fs::read_to_string(thread.path().join(file));
         if read("comm").is_ok_and(|name| name.trim() != WORKER_THREADS) {
             sum += Duration::from_nanos(
-                read("schedstat")?
-                    .split(' ')
-                    .next()
-                    .unwrap_or_default()
-                    .parse()?,
+                read("schedstat")?.split(' ').next().unwrap_or_default().parse()?,
             );
         }
     }

@@ -45,10 +45,8 @@ pub(crate) fn many_alone(programs: &Programs, results: &mut Results) -> Result<(
 
 fn measure(programs: &Programs, work: impl AsyncFnOnce(&Bench) -> Result<()>) -> Result<()> {
     let bench = Bench::new(programs)?;
-    let executor = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()?;
+    let executor =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let measured = executor.block_on(work(&bench));
     bench.runtime.remove_cgroup_parent()?;
     measured
@@ -77,12 +75,7 @@ impl Bench {
             userns_remap: None,
             selinux_enabled: false,
         })?;
-        Ok(Self {
-            dir,
-            image,
-            runtime,
-            started,
-        })
+        Ok(Self { dir, image, runtime, started })
     }
 
     fn spec(&self, script: &str) -> RuntimeSpec {
@@ -95,9 +88,7 @@ impl Bench {
         };
         RuntimeSpec {
             layers: vec![self.image.clone()],
-            args: ["/bin/busybox", "sh", "-c", script]
-                .map(String::from)
-                .into(),
+            args: ["/bin/busybox", "sh", "-c", script].map(String::from).into(),
             mounts: vec![RuntimeMount {
                 target: STARTED.to_owned(),
                 source: pipe,

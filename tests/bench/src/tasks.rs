@@ -28,8 +28,7 @@ fn bursts(
 ) -> Result<()> {
     let lab = swarm(programs, 1, 0)?;
     for network in networks {
-        lab.node(0)
-            .ctl(&["network", "create", "-d", "overlay", network])?;
+        lab.node(0).ctl(&["network", "create", "-d", "overlay", network])?;
     }
     let node = lab.node(0);
     let mut client = Client::new(node)?;
@@ -47,13 +46,9 @@ fn bursts(
 
             let start = Instant::now();
             client.remove(&name)?;
-            eventually("the containers to be gone", || {
-                Ok(node.pids_of("web")?.is_empty())
-            })?;
+            eventually("the containers to be gone", || Ok(node.pids_of("web")?.is_empty()))?;
             down.push(start.elapsed().as_secs_f64());
-            client.wait("the tasks to be forgotten", |client| {
-                Ok(client.tasks("")?.is_empty())
-            })?;
+            client.wait("the tasks to be forgotten", |client| Ok(client.tasks("")?.is_empty()))?;
         }
         results.add(&format!("{prefix}{count}.created_to_running"), "s", up);
         results.add(&format!("{prefix}{count}.cpu_per_task"), "ms", cpu);
@@ -76,10 +71,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         node.signal(victim, 9)?;
         client.wait("the replacement", |client| {
             Ok(client.tasks("h")?.iter().any(|task| {
-                let running = task
-                    .status
-                    .as_ref()
-                    .is_some_and(|status| status.state == RUNNING);
+                let running = task.status.as_ref().is_some_and(|status| status.state == RUNNING);
                 running && !before.contains(&task.id)
             }))
         })?;
@@ -87,9 +79,7 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         client.wait("all three", |client| {
             let tasks = client.tasks("h")?;
             let running = |task: &&proto::objects::Task| {
-                task.status
-                    .as_ref()
-                    .is_some_and(|status| status.state == RUNNING)
+                task.status.as_ref().is_some_and(|status| status.state == RUNNING)
             };
             Ok(tasks.iter().filter(running).count() == 3)
         })?;
@@ -104,11 +94,7 @@ pub(crate) fn job(programs: &Programs, results: &mut Results) -> Result<()> {
     let start = Instant::now();
     lab.node(0).try_run("service create -q --mode replicated-job --replicas 1000 --max-concurrent 20 --restart-condition none \
          busybox:1 /bin/busybox true")?;
-    results.add(
-        "job1000.completed",
-        "s",
-        vec![start.elapsed().as_secs_f64()],
-    );
+    results.add("job1000.completed", "s", vec![start.elapsed().as_secs_f64()]);
     Ok(())
 }
 

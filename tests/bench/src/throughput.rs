@@ -27,10 +27,8 @@ const BORINGTUN_CLI: &str = "boringtun-cli@0.7.1";
 
 /// The plain device is on machines without a daemon, whose rules would slow it down too.
 pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> {
-    let (lab, mut bare) = (
-        swarm(programs, 1, 1)?,
-        Lab::new(harness::LabOptions::new(programs.clone()))?,
-    );
+    let (lab, mut bare) =
+        (swarm(programs, 1, 1)?, Lab::new(harness::LabOptions::new(programs.clone()))?);
     bare.add_node()?;
     bare.add_node()?;
     let ((ends, address), by_hand) = (tasks(&lab, "")?, VxlanByHand::new(&bare)?);
@@ -46,23 +44,11 @@ pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> 
 
 /// The namespaces of a task on each node of a network with these options, and the address of the second.
 fn tasks(lab: &Lab, options: &str) -> Result<([Namespace; 2], IpAddr)> {
-    lab.node(0)
-        .try_run(&format!("network create -d overlay {options} net"))?;
-    lab.node(0)
-        .try_run("service create -d --name web --mode global --network net web:1")?;
+    lab.node(0).try_run(&format!("network create -d overlay {options} net"))?;
+    lab.node(0).try_run("service create -d --name web --mode global --network net web:1")?;
     let probes = Probe::of_service(lab, 0, "web", 2)?;
-    let address = probes[1]
-        .addresses()?
-        .first()
-        .context("a task has an address")?
-        .1;
-    Ok((
-        [
-            Namespace::of_process(probes[0].pid)?,
-            Namespace::of_process(probes[1].pid)?,
-        ],
-        address,
-    ))
+    let address = probes[1].addresses()?.first().context("a task has an address")?.1;
+    Ok(([Namespace::of_process(probes[0].pid)?, Namespace::of_process(probes[1].pid)?], address))
 }
 
 pub(crate) fn encrypted(programs: &Programs, results: &mut Results) -> Result<()> {
@@ -169,10 +155,7 @@ fn boringtun_program() -> Result<PathBuf> {
             .args(["install", "--quiet", "--locked", BORINGTUN_CLI, "--root"])
             .arg(&root)
             .status()?;
-        ensure!(
-            installed.success(),
-            "cargo install {BORINGTUN_CLI}: {installed}"
-        );
+        ensure!(installed.success(), "cargo install {BORINGTUN_CLI}: {installed}");
     }
     Ok(program)
 }
@@ -211,9 +194,7 @@ impl Boringtun {
                     addresses[1 - index],
                 ),
             )?;
-            node.ip(&format!(
-                "addr add {BORINGTUN_SUBNET}.{number}/24 dev {device}"
-            ))?;
+            node.ip(&format!("addr add {BORINGTUN_SUBNET}.{number}/24 dev {device}"))?;
             node.ip(&format!("link set {device} mtu 1420 up"))?;
         }
         Ok(tunnels)

@@ -96,10 +96,7 @@ fn tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
     let dir = &data(from, volume);
     let send = |stream: &mut dyn io::Write| -> Result<()> {
         let mut command = Command::new("tar");
-        command
-            .args(["--create", "--file=-", "--directory"])
-            .arg(dir)
-            .arg(".");
+        command.args(["--create", "--file=-", "--directory"]).arg(dir).arg(".");
         let mut tar = command.stdout(Stdio::piped()).spawn()?;
         let output = tar.stdout.take().context("tar has no output")?;
         io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, output), stream)?;
@@ -107,15 +104,10 @@ fn tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
     };
     tls::pipe(from, to, send, |stream| {
         let mut command = Command::new("tar");
-        command
-            .args(["--extract", "--file=-", "--directory"])
-            .arg(&copy);
+        command.args(["--extract", "--file=-", "--directory"]).arg(&copy);
         let mut tar = command.stdin(Stdio::piped()).spawn()?;
         let mut input = tar.stdin.take().context("tar has no input")?;
-        io::copy(
-            &mut BufReader::with_capacity(BUFFER_BYTES, stream),
-            &mut input,
-        )?;
+        io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, stream), &mut input)?;
         drop(input);
         finish(tar)?;
         sync(&copy)
@@ -137,11 +129,7 @@ fn start_move(manager: &Node, volume: &str, to: &Node) -> Result<Child> {
 fn timed_move(manager: &Node, nodes: [&Node; 2], volume: &str) -> Result<(f64, f64)> {
     let mut daemons = vec![];
     for node in nodes {
-        let pid = node
-            .pids_of("swarmd")?
-            .into_iter()
-            .min()
-            .context("no daemon runs")?;
+        let pid = node.pids_of("swarmd")?.into_iter().min().context("no daemon runs")?;
         daemons.push((node, pid, node.memory_kib(pid)?));
     }
     let (start, mut growth) = (Instant::now(), 0_u64);
@@ -172,9 +160,7 @@ fn downtime(
     let first = std::fs::read(old.join("started"))?;
     let client = start_move(manager, name, to)?;
     let stopping = old.join("stopping");
-    wait_for("the stop signal", || {
-        Ok(stopping.exists().then_some(()).ok_or_else(String::new))
-    })?;
+    wait_for("the stop signal", || Ok(stopping.exists().then_some(()).ok_or_else(String::new)))?;
     change(&old, files, bytes)?;
     std::fs::remove_file(stopping)?;
     let start = Instant::now();

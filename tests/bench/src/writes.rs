@@ -74,9 +74,7 @@ fn empty_request(node: &Node) -> Result<f64> {
 
 /// Creates the services and returns the rate per second.
 fn create_all(node: &Node, clients: usize) -> Result<f64> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut running = tokio::task::JoinSet::new();
         let start = Instant::now();

@@ -92,22 +92,14 @@ fn progress(history: &History) -> Findings {
         };
         (name, request.span, &request.outcome)
     });
-    let mut missing = vec![
-        "read",
-        "update",
-        "creation",
-        "page request",
-        "routed request",
-        "database write",
-    ];
+    let mut missing =
+        vec!["read", "update", "creation", "page request", "routed request", "database write"];
     for (name, span, outcome) in calls.chain(requests) {
         if span.start >= history.healed && *outcome == Outcome::Done {
             missing.retain(|other| *other != name);
         }
     }
-    at_the_end(history, missing, |name| {
-        format!("no {name} succeeded after the faults")
-    })
+    at_the_end(history, missing, |name| format!("no {name} succeeded after the faults"))
 }
 
 fn convergence(history: &History) -> Findings {
@@ -125,9 +117,7 @@ fn leaks(history: &History) -> Findings {
 }
 
 fn secrets(history: &History) -> Findings {
-    at_the_end(history, &history.end.secrets_on_disk, |file| {
-        format!("{file} contains a secret")
-    })
+    at_the_end(history, &history.end.secrets_on_disk, |file| format!("{file} contains a secret"))
 }
 
 fn crashes(history: &History) -> Findings {
@@ -180,13 +170,8 @@ mod tests {
     #[test]
     fn growth_beyond_the_tolerance_is_a_leak() {
         for (after, expected) in [(9, 0), (12, 0), (13, 1)] {
-            let resource = Resource {
-                node: 0,
-                name: "mounts".to_owned(),
-                before: 10,
-                after,
-                tolerance: 2,
-            };
+            let resource =
+                Resource { node: 0, name: "mounts".to_owned(), before: 10, after, tolerance: 2 };
             let failed = failed_checkers(|history| history.end.resources.push(resource));
             assert_eq!(failed, vec!["leaks"; expected]);
         }

@@ -79,10 +79,7 @@ mod tests {
         let step = |id| Step {
             id,
             at: Duration::ZERO,
-            action: Action::Work {
-                kind: WorkKind::Prune,
-                choice: 0,
-            },
+            action: Action::Work { kind: WorkKind::Prune, choice: 0 },
         };
         Schedule {
             seed: 7,

@@ -13,11 +13,7 @@ const STYLE: &str = "body{font:14px sans-serif;margin:2em}div{overflow-x:auto}\
 
 /// The verdict, the command that repeats the run, the timeline, and all steps.
 pub fn html(history: &History, violations: &[Violation]) -> String {
-    let verdict = if violations.is_empty() {
-        "passed"
-    } else {
-        "failed"
-    };
+    let verdict = if violations.is_empty() { "passed" } else { "failed" };
     let title = format!("Chaos run {} {verdict}", history.schedule.seed);
     let found = violations.iter().map(|violation| {
         let text = format!("{}: {}", violation.checker, violation.message);
@@ -107,11 +103,7 @@ mod tests {
         history.containers[0].name = text();
         history.operations[0].outcome = Outcome::Unknown(text());
         history.requests[0].outcome = Outcome::Failed(text());
-        let violation = Violation {
-            checker: "store",
-            at: Time::ZERO,
-            message: text(),
-        };
+        let violation = Violation { checker: "store", at: Time::ZERO, message: text() };
         let page = html(&history, &[violation]);
         assert!(!page.contains("<script") && !page.contains(['\u{1b}', '\u{202e}']));
         // Fault, work and violation are in a table and in the timeline.

@@ -43,7 +43,10 @@ pub enum Action {
         lasts: Duration,
     },
     /// `choice` selects the manager, the API, and the node or number that the work needs.
-    Work { kind: WorkKind, choice: usize },
+    Work {
+        kind: WorkKind,
+        choice: usize,
+    },
 }
 
 /// The nodes of a fault. Roles are resolved when it starts.

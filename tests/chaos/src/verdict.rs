@@ -34,9 +34,7 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     if violations.is_empty() {
         for node in 1..=history.schedule.nodes {
             // An earlier verdict may have removed them.
-            drop(std::fs::remove_file(
-                dir.join(format!("n{node}/state.ext4")),
-            ));
+            drop(std::fs::remove_file(dir.join(format!("n{node}/state.ext4"))));
             drop(std::fs::remove_dir_all(dir.join(format!("n{node}/state"))));
         }
         println!("Seed {} has passed", history.schedule.seed);

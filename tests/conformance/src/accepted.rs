@@ -32,10 +32,7 @@ impl Accepted {
         let mut rows: Vec<Row> = vec![];
         let mut section = "";
         let text = text.replace("\n    ", " ");
-        for line in text
-            .lines()
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-        {
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             if let Some(name) = line.strip_prefix("== ") {
                 section = name;
                 continue;
@@ -73,18 +70,11 @@ impl Accepted {
         differences: &mut Vec<Difference>,
     ) -> Vec<&Location> {
         let places = self.places();
-        let places: Vec<_> = places
-            .filter(|place| matches(&place.scenario, scenario))
-            .collect();
+        let places: Vec<_> = places.filter(|place| matches(&place.scenario, scenario)).collect();
         let mut used = vec![];
         differences.retain(|difference| {
             let count = used.len();
-            used.extend(
-                places
-                    .iter()
-                    .copied()
-                    .filter(|place| place.names(difference)),
-            );
+            used.extend(places.iter().copied().filter(|place| place.names(difference)));
             used.len() == count
         });
         used
@@ -99,10 +89,7 @@ impl Accepted {
         for rows in self.0.chunk_by(|a, b| a.section == b.section) {
             let mut line =
                 |line: String| writeln!(text, "{line}").expect("a string takes everything");
-            line(format!(
-                "\n## {}\n\n| difference | reason |\n|---|---|",
-                rows[0].section
-            ));
+            line(format!("\n## {}\n\n| difference | reason |\n|---|---|", rows[0].section));
             for row in rows {
                 let [text, reason] = [&row.text, &row.reason].map(|cell| cell.replace('|', r"\|"));
                 line(format!("| {text} | {reason} |"));
@@ -125,9 +112,7 @@ impl Row {
             reason.clone_into(&mut self.reason);
             return Ok(());
         }
-        let place = detail
-            .strip_prefix("at ")
-            .and_then(|place| place.split_once(": "));
+        let place = detail.strip_prefix("at ").and_then(|place| place.split_once(": "));
         let (scenario, fact) = place.with_context(|| {
             format!("{detail:?} must be `why REASON` or `at FILE/SCENARIO: FACT`")
         })?;
@@ -164,21 +149,14 @@ mod tests {
                 ours: ours.to_owned(),
             }];
             accepted.remove(scenario, &mut differences);
-            assert_eq!(
-                differences.is_empty(),
-                is_accepted,
-                "{scenario} {fact} {ours}"
-            );
+            assert_eq!(differences.is_empty(), is_accepted, "{scenario} {fact} {ours}");
         }
     }
 
     #[test]
     fn rows_become_a_table() {
         let table = Accepted::parse(ROWS).unwrap().tables();
-        assert!(
-            table.ends_with("|---|---|\n| A is `a\\|b`. | It is safer. |\n"),
-            "{table}"
-        );
+        assert!(table.ends_with("|---|---|\n| A is `a\\|b`. | It is safer. |\n"), "{table}");
     }
 
     #[test]

@@ -40,11 +40,7 @@ pub(crate) struct Actions<'a> {
 
 impl<'a> Actions<'a> {
     pub(crate) fn new(engine: &'a Engine, programs: [Compose; 2]) -> Self {
-        Self {
-            engine,
-            programs,
-            seen: BTreeMap::new(),
-        }
+        Self { engine, programs, seen: BTreeMap::new() }
     }
 
     pub(crate) fn perform(&mut self, action: &str) -> Result<Answer> {
@@ -82,14 +78,8 @@ impl<'a> Actions<'a> {
         let [first, other] = self.programs.map(Compose::command);
         let functions =
             format!(r#"compose() {{ {first} "$@"; }}; other_compose() {{ {other} "$@"; }}"#);
-        let output = self
-            .engine
-            .shell(&format!("{functions}\n{line}"))
-            .output()?;
-        let code = output
-            .status
-            .code()
-            .context("a signal has ended the shell")?;
+        let output = self.engine.shell(&format!("{functions}\n{line}")).output()?;
+        let code = output.status.code().context("a signal has ended the shell")?;
         // Without a failure, the other stream has progress and hints.
         let mut document = response::output(&output.stdout, &[]);
         if code != 0 && !output.stderr.is_empty() && !document.is_array() {
@@ -104,11 +94,8 @@ impl<'a> Actions<'a> {
     fn exec(&self, name: &str, script: &str, read: fn(&[u8], &[u8]) -> Value) -> Result<Answer> {
         let command = ["/bin/sh", "-c", script];
         let request = json!({"Cmd": command, "AttachStdout": true, "AttachStderr": true});
-        let created = self.call(
-            "POST",
-            &format!("/containers/{name}/exec"),
-            &request.to_string(),
-        )?;
+        let created =
+            self.call("POST", &format!("/containers/{name}/exec"), &request.to_string())?;
         if created.is_failure {
             return Ok(created);
         }

@@ -25,31 +25,19 @@ pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
         let mut add = |fact: &str, values: [String; 2]| {
             let (step, fact) = (docker.line.clone(), fact.to_owned());
             let [docker, ours] = values;
-            differences.push(Difference {
-                step,
-                fact,
-                docker,
-                ours,
-            });
+            differences.push(Difference { step, fact, docker, ours });
         };
         if docker.status != ours.status {
             add(STATUS, [docker, ours].map(status));
             continue;
         }
         // Such a step only lists the facts that differ from earlier answers of the same engine.
-        let missing = if docker.line.contains(" <> ") {
-            "unchanged"
-        } else {
-            ABSENT
-        };
+        let missing = if docker.line.contains(" <> ") { "unchanged" } else { ABSENT };
         let paths: BTreeSet<_> = docker.facts.keys().chain(ours.facts.keys()).collect();
         for path in paths {
             let values = [docker, ours].map(|outcome| outcome.facts.get(path));
             if values[0] != values[1] {
-                add(
-                    path,
-                    values.map(|value| value.map_or(missing, |value| value).to_owned()),
-                );
+                add(path, values.map(|value| value.map_or(missing, |value| value).to_owned()));
             }
         }
     }
@@ -66,11 +54,7 @@ pub(crate) fn status(outcome: &Outcome) -> String {
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: {} in Docker, {} here",
-            self.fact, self.docker, self.ours
-        )
+        write!(f, "{}: {} in Docker, {} here", self.fact, self.docker, self.ours)
     }
 }
 

@@ -76,10 +76,7 @@ pub(crate) fn clients() -> [Client; 2] {
 impl Engine {
     pub(crate) fn start(daemon: Daemon) -> Result<Self> {
         let mut lab = Lab::new(LabOptions {
-            host: HostOptions {
-                systemd_cgroups: true,
-                ..HostOptions::default()
-            },
+            host: HostOptions { systemd_cgroups: true, ..HostOptions::default() },
             ..LabOptions::new(Programs::find()?)
         })?;
         let registry = LabRegistry::start(&lab, Settings::default())?;
@@ -93,18 +90,12 @@ impl Engine {
             }
             Daemon::Swarmd => {
                 node.start_daemon()?;
-                wait_for("Docker's socket", || {
-                    http::request(node, "GET /_ping", "").map(Ok)
-                })?;
+                wait_for("Docker's socket", || http::request(node, "GET /_ping", "").map(Ok))?;
             }
         }
         let [cli, compose] = clients();
         let docker = Docker::with(node, cli, &[compose]);
-        Ok(Self {
-            docker: docker.context("failed to download Docker's clients")?,
-            registry,
-            lab,
-        })
+        Ok(Self { docker: docker.context("failed to download Docker's clients")?, registry, lab })
     }
 
     pub(crate) fn node(&self) -> &Node {
@@ -211,11 +202,7 @@ impl Engine {
                     images.extend(object.names);
                 }
             }
-            Ok(if left.is_empty() {
-                Ok(images)
-            } else {
-                Err(left.join("; "))
-            })
+            Ok(if left.is_empty() { Ok(images) } else { Err(left.join("; ")) })
         })?;
         for (name, instructions) in IMAGES {
             if !images.contains(&format!("{name}:latest")) {
@@ -231,23 +218,14 @@ impl Engine {
     /// Removes an object unless all scenarios share it. Returns the reasons to look again.
     fn remove(&self, object: &Object) -> Result<Vec<String>> {
         if object.kind == "tasks" {
-            return Ok(vec![format!(
-                "task {} has not ended with its service",
-                object.id
-            )]);
+            return Ok(vec![format!("task {} has not ended with its service", object.id)]);
         }
         let is_shared = |name: &&String| match object.kind {
             "networks" => PREDEFINED.contains(&name.as_str()),
-            "images" => IMAGES
-                .iter()
-                .any(|(own, _)| **name == format!("{own}:latest")),
+            "images" => IMAGES.iter().any(|(own, _)| **name == format!("{own}:latest")),
             kind => kind == "nodes",
         };
-        let mut targets: Vec<_> = object
-            .names
-            .iter()
-            .filter(|name| !is_shared(name))
-            .collect();
+        let mut targets: Vec<_> = object.names.iter().filter(|name| !is_shared(name)).collect();
         if object.names.is_empty() || (object.kind != "images" && !targets.is_empty()) {
             targets = vec![&object.id];
         }

@@ -55,15 +55,11 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
     let accepted = files::accepted()?;
     let known = Precedents::read()?;
     let options = options(&files::read(&format!("scenarios/{OPTIONS}.txt"))?);
-    let mut runners = [
-        Runner::start(Daemon::Dockerd)?,
-        Runner::start(Daemon::Swarmd)?,
-    ];
+    let mut runners = [Runner::start(Daemon::Dockerd)?, Runner::start(Daemon::Swarmd)?];
     let mut run = |text: &str| {
         let scenario = &files::parse(OPTIONS, text)?.scenarios[0];
-        let [docker, ours] = runners
-            .each_mut()
-            .map(|runner| runner.run(scenario, [Compose::Docker; 2]));
+        let [docker, ours] =
+            runners.each_mut().map(|runner| runner.run(scenario, [Compose::Docker; 2]));
         let mut differences = compare(&docker?, &ours?);
         accepted.remove(&format!("{OPTIONS}/{}", scenario.name), &mut differences);
         // After a different status, the engines are in different states.
@@ -88,20 +84,14 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
         seed += 1;
     }
     let summary = format!("seeds {first_seed} to {}", seed - 1);
-    ensure!(
-        kinds.is_empty(),
-        "{summary} show {} kinds of differences",
-        kinds.len()
-    );
+    ensure!(kinds.is_empty(), "{summary} show {} kinds of differences", kinds.len());
     println!("{summary} show no new differences");
     Ok(())
 }
 
 /// The options of the scenarios that need no preparation.
 fn options(text: &str) -> Vec<String> {
-    let scenarios = text
-        .split("\n== ")
-        .filter_map(|scenario| scenario.lines().nth(1));
+    let scenarios = text.split("\n== ").filter_map(|scenario| scenario.lines().nth(1));
     let options = scenarios.filter_map(|line| match first_word(line) {
         ("config", fields) => Some(format!("{{{fields}}}")),
         ("host", fields) => Some(format!(r#"{{"HostConfig":{{{fields}}}}}"#)),
@@ -110,14 +100,7 @@ fn options(text: &str) -> Vec<String> {
     // These would let a container end or disappear on its own. Docker's answer to limits of real time depends
     // on the version of cgroups.
     let is_stable = |option: &String| {
-        let words = [
-            "${each}",
-            "AutoRemove",
-            "Cmd",
-            "Entrypoint",
-            "Healthcheck",
-            "CpuRealtime",
-        ];
+        let words = ["${each}", "AutoRemove", "Cmd", "Entrypoint", "Healthcheck", "CpuRealtime"];
         !words.iter().any(|word| option.contains(word))
     };
     options.filter(is_stable).collect()
@@ -130,11 +113,7 @@ fn generate(seed: u64, options: &[String]) -> String {
         let option = &options[random.below(options.len())];
         let number = NUMBERS[random.below(NUMBERS.len())];
         let is_changed = random.below(3) == 0;
-        body.push(if is_changed {
-            with_number(option, number)
-        } else {
-            option.clone()
-        });
+        body.push(if is_changed { with_number(option, number) } else { option.clone() });
     }
     let mut lines = vec![
         format!("== seed {seed}"),
@@ -188,10 +167,7 @@ mod tests {
 
     #[test]
     fn only_a_number_is_replaced() {
-        assert_eq!(
-            with_number(r#"{"A":"1","B":-20}"#, "7"),
-            r#"{"A":"1","B":7}"#
-        );
+        assert_eq!(with_number(r#"{"A":"1","B":-20}"#, "7"), r#"{"A":"1","B":7}"#);
         assert_eq!(with_number(r#"{"A":true}"#, "7"), r#"{"A":true}"#);
     }
 }

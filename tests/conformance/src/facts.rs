@@ -90,17 +90,13 @@ pub(crate) fn names(list: &Value) -> String {
 fn identity(object: &Value) -> Option<String> {
     let has_first = |fields: &&&[&str]| object.pointer(fields[0]).is_some();
     let fields = IDENTITIES.iter().find(has_first)?.iter();
-    let values: Vec<String> = fields
-        .filter_map(|field| object.pointer(field).map(plain))
-        .collect();
+    let values: Vec<String> = fields.filter_map(|field| object.pointer(field).map(plain)).collect();
     Some(values.join("/"))
 }
 
 /// A string without quotes, or any other value as JSON.
 pub(crate) fn plain(value: &Value) -> String {
-    value
-        .as_str()
-        .map_or_else(|| value.to_string(), str::to_owned)
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// Adds a number to a key that is taken.
@@ -136,9 +132,8 @@ pub(crate) fn covers(pattern: &str, path: &str) -> bool {
 /// Keeps the facts that the patterns cover, without those of patterns that start with `!`. Headers
 /// are only kept on request, errors always.
 pub(crate) fn select(facts: &mut Facts, patterns: &[String]) {
-    let (excluded, included): (Vec<_>, Vec<_>) = patterns
-        .iter()
-        .partition(|pattern| pattern.starts_with('!'));
+    let (excluded, included): (Vec<_>, Vec<_>) =
+        patterns.iter().partition(|pattern| pattern.starts_with('!'));
     facts.retain(|path, _| {
         let is_included = if included.is_empty() {
             !path.starts_with("header.")
@@ -176,9 +171,7 @@ pub(crate) fn beyond(facts: &Facts, bases: &[Facts]) -> Facts {
 fn outermost_absent(facts: &Facts, path: &str) -> String {
     let mut starts = path.match_indices('.').map(|(index, _)| &path[..=index]);
     let start = starts.find(|start| !facts.keys().any(|other| other.starts_with(start)));
-    start
-        .map_or(path, |start| &start[..start.len() - 1])
-        .to_owned()
+    start.map_or(path, |start| &start[..start.len() - 1]).to_owned()
 }
 
 #[cfg(test)]

@@ -33,20 +33,10 @@ pub(crate) fn suites(names: &[&str]) -> Result<Vec<Suite>> {
     }
     for name in names {
         let exists = suites.iter().any(|suite| suite.name == *name);
-        ensure!(
-            exists,
-            "{} has no file {name}.txt",
-            path("scenarios").display()
-        );
+        ensure!(exists, "{} has no file {name}.txt", path("scenarios").display());
     }
     suites.retain(|suite| names.is_empty() || names.contains(&&*suite.name));
-    let steps = |suite: &Suite| {
-        suite
-            .scenarios
-            .iter()
-            .map(|one| one.steps.len())
-            .sum::<usize>()
-    };
+    let steps = |suite: &Suite| suite.scenarios.iter().map(|one| one.steps.len()).sum::<usize>();
     suites.sort_by_key(|suite| (std::cmp::Reverse(steps(suite)), suite.name.clone()));
     Ok(suites)
 }
@@ -57,12 +47,7 @@ pub(crate) fn recording_name(suite: &Suite) -> String {
 
 /// The recording of a file, which must have the same scenarios and steps.
 pub(crate) fn recording(suite: &Suite) -> Result<Recording> {
-    let outdated = || {
-        format!(
-            "the recording is outdated: run `cargo xtask record {}`",
-            suite.name
-        )
-    };
+    let outdated = || format!("the recording is outdated: run `cargo xtask record {}`", suite.name);
     let recording = Recording::parse(&read(&recording_name(suite)).with_context(outdated)?)?;
     let recorded = recording.scenarios.iter();
     let recorded = recorded.flat_map(|(name, all)| all.iter().map(move |step| (name, &step.line)));

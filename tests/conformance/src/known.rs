@@ -55,9 +55,7 @@ fn has_cause(name: &str, outcomes: &[Outcome], steps: &str, difference: &Differe
 
 /// Whether the steps contain the option of a scenario of `fields`, or the changes of one of `sequences` in order.
 fn is_repeated(name: &str, outcomes: &[Outcome], steps: &str) -> bool {
-    let mut lines = outcomes
-        .iter()
-        .map(|outcome| outcome.line.trim_start_matches("- "));
+    let mut lines = outcomes.iter().map(|outcome| outcome.line.trim_start_matches("- "));
     if name.starts_with("fields/") {
         let option = lines.next().and_then(|line| line.strip_prefix(CREATE));
         return option.is_some_and(|option| !option.is_empty() && steps.contains(option));
@@ -116,10 +114,7 @@ mod tests {
     #[test]
     fn fact_needs_the_same_steps_in_order() {
         let difference = ["GET /", "Name", "1", "2"];
-        assert!(is_known(
-            "POST /one\nPOST /other\nPOST /two\nPOST /three",
-            difference
-        ));
+        assert!(is_known("POST /one\nPOST /other\nPOST /two\nPOST /three", difference));
         assert!(!is_known("POST /two\nPOST /one\nPOST /three", difference));
     }
 }

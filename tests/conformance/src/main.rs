@@ -23,16 +23,8 @@ fn main() -> Result<()> {
 
 fn compare(pattern: &str) -> Result<()> {
     let report = replay(pattern)?;
-    println!(
-        "{}{} scenarios agree",
-        report.failures.concat(),
-        report.agreeing
-    );
-    ensure!(
-        report.failures.is_empty(),
-        "{} failures",
-        report.failures.len()
-    );
+    println!("{}{} scenarios agree", report.failures.concat(), report.agreeing);
+    ensure!(report.failures.is_empty(), "{} failures", report.failures.len());
     Ok(())
 }
 
@@ -44,9 +36,7 @@ fn run_explorer(options: &[&str], explore: fn(u64, Duration) -> Result<()>) -> R
             Some(("--seconds", text)) => (&mut seconds, text),
             _ => bail!("unknown option {option:?}: valid are --seed=N and --seconds=N"),
         };
-        *number = text
-            .parse::<u32>()
-            .with_context(|| format!("{option} needs a number"))?;
+        *number = text.parse::<u32>().with_context(|| format!("{option} needs a number"))?;
     }
     explore(seed.into(), Duration::from_secs(seconds.into()))
 }

@@ -28,26 +28,14 @@ const VARYING: &[&str] = &[
 ];
 
 /// Fields whose text depends on the kernel and the processor.
-const OF_THE_HOST: &[&str] = &[
-    "AppArmorProfile",
-    "Architecture",
-    "MountLabel",
-    "ProcessLabel",
-];
+const OF_THE_HOST: &[&str] = &["AppArmorProfile", "Architecture", "MountLabel", "ProcessLabel"];
 
 /// Fields with ports, which the engine chooses from [`CHOSEN_PORTS`].
 const PORTS: &[&str] = &["HostPort", "PublicPort", "PublishedPort"];
 const CHOSEN_PORTS: std::ops::Range<u64> = 30000..61000;
 
 /// Scenarios take their addresses from these ranges. All others are the engine's choice.
-const OWN_ADDRESSES: &[&str] = &[
-    "0.",
-    "127.",
-    "169.254.",
-    "192.0.2.",
-    "198.51.100.",
-    "2001:db8:",
-];
+const OWN_ADDRESSES: &[&str] = &["0.", "127.", "169.254.", "192.0.2.", "198.51.100.", "2001:db8:"];
 const OWN_MAC: &str = "02:00:00:";
 
 const SHORT_ID: usize = 12;
@@ -66,11 +54,7 @@ pub(crate) struct Normalizer {
 
 impl Normalizer {
     pub(crate) fn new(state_dir: String, texts: Vec<(String, &'static str)>) -> Self {
-        Self {
-            texts,
-            state_dir,
-            ..Self::default()
-        }
+        Self { texts, state_dir, ..Self::default() }
     }
 
     /// Names an ID. It keeps its first name.
@@ -87,8 +71,7 @@ impl Normalizer {
             return;
         }
         if let Some(short) = id.get(..SHORT_ID) {
-            self.names
-                .insert(short.to_owned(), Some(format!("{name}:12")));
+            self.names.insert(short.to_owned(), Some(format!("{name}:12")));
         }
         self.names.insert(id.to_owned(), Some(name));
     }
@@ -231,17 +214,9 @@ mod tests {
         for (field, value, expected) in [
             ("Id", json!(known), json!("<web>")),
             ("Hostname", json!(known[..12]), json!("<web:12>")),
-            (
-                "Image",
-                json!(format!("sha256:{unknown}")),
-                json!("sha256:<id>"),
-            ),
+            ("Image", json!(format!("sha256:{unknown}")), json!("sha256:<id>")),
             ("At", json!("2026-01-02T03:04:05.6Z"), json!("<time>")),
-            (
-                "At",
-                json!("0001-01-01T00:00:00Z"),
-                json!("0001-01-01T00:00:00Z"),
-            ),
+            ("At", json!("0001-01-01T00:00:00Z"), json!("0001-01-01T00:00:00Z")),
             ("Subnet", json!("172.18.0.0/16"), json!("<ipv4>/16")),
             ("Subnet", json!("192.0.2.0/24"), json!("192.0.2.0/24")),
             ("Addr", json!("172.18.0.2:80"), json!("<ipv4>:80")),

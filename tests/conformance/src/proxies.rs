@@ -31,24 +31,14 @@ fn agreed(lab: &Lab, case: &Case<'_>) -> Result<Facts> {
     let mut facts = lab.exchange(Proxy::Nginx, case)?;
     let others = lab.exchange(Proxy::Traefik, case)?;
     facts.retain(|name, value| others.get(name) == Some(value));
-    Ok(if facts.contains_key("status") {
-        facts
-    } else {
-        Facts::new()
-    })
+    Ok(if facts.contains_key("status") { facts } else { Facts::new() })
 }
 
 fn differences(lab: &Lab, case: &Case<'_>, expected: &Facts) -> Result<Vec<String>> {
     let ours = lab.exchange(Proxy::Ours, case)?;
-    let different = expected
-        .iter()
-        .filter(|(name, value)| ours.get(*name) != Some(value));
-    let describe = |(name, value)| {
-        format!(
-            "{name}: {value:?} with the peers, {:?} here",
-            ours.get(name)
-        )
-    };
+    let different = expected.iter().filter(|(name, value)| ours.get(*name) != Some(value));
+    let describe =
+        |(name, value)| format!("{name}: {value:?} with the peers, {:?} here", ours.get(name));
     Ok(different.map(describe).collect())
 }
 
@@ -59,10 +49,8 @@ pub fn record() -> Result<()> {
     let mut random = Random::new(1);
     cases.extend((0..COMBINATIONS).map(|_| Case::random(&shapes, &mut random)));
     lab::with_peers(|lab| {
-        let mut text = format!(
-            "# Written by `cargo xtask record --proxies` with {}\n",
-            lab.versions
-        );
+        let mut text =
+            format!("# Written by `cargo xtask record --proxies` with {}\n", lab.versions);
         for case in &cases {
             let facts = agreed(lab, case)?;
             if !facts.is_empty() {
@@ -77,10 +65,8 @@ pub fn record() -> Result<()> {
 pub fn replay() -> Result<usize> {
     let shapes = shape::read()?;
     let recording = files::read(RECORDING)?;
-    let mut unused: BTreeSet<&Shape> = shapes
-        .iter()
-        .filter(|shape| shape.reason.is_some())
-        .collect();
+    let mut unused: BTreeSet<&Shape> =
+        shapes.iter().filter(|shape| shape.reason.is_some()).collect();
     let mut failures = String::new();
     let mut agreeing = 0;
     lab::without_peers(|lab| {
@@ -99,10 +85,7 @@ pub fn replay() -> Result<usize> {
         Ok(())
     })?;
     ensure!(failures.is_empty(), "{failures}");
-    ensure!(
-        unused.is_empty(),
-        "these differences no longer exist: {unused:?}"
-    );
+    ensure!(unused.is_empty(), "these differences no longer exist: {unused:?}");
     Ok(agreeing)
 }
 
@@ -159,11 +142,7 @@ mod tests {
     #[test]
     fn manual_has_the_reason_of_each_difference() {
         let page = crate::files::read("../../docs/design/routes.md").unwrap();
-        for reason in super::shape::read()
-            .unwrap()
-            .into_iter()
-            .filter_map(|shape| shape.reason)
-        {
+        for reason in super::shape::read().unwrap().into_iter().filter_map(|shape| shape.reason) {
             assert!(page.contains(&reason), "{reason}");
         }
     }

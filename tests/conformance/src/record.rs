@@ -25,20 +25,13 @@ pub fn record(names: &[&str]) -> Result<()> {
         result.is_err().then(|| name.clone())
     });
     let failures: Vec<_> = failures.into_iter().flatten().collect();
-    ensure!(
-        failures.is_empty(),
-        "failed to record {}",
-        failures.join(" ")
-    );
+    ensure!(failures.is_empty(), "failed to record {}", failures.join(" "));
     Ok(())
 }
 
 fn record_suite(suite: &Suite) -> Result<()> {
     let mut runner = Runner::start(Daemon::Dockerd)?;
-    let mut recording = Recording {
-        versions: runner.engine.versions()?,
-        scenarios: vec![],
-    };
+    let mut recording = Recording { versions: runner.engine.versions()?, scenarios: vec![] };
     let mut incomplete = String::new();
     for scenario in &suite.scenarios {
         let outcomes = runner.run(scenario, [Compose::Docker; 2])?;
@@ -49,10 +42,7 @@ fn record_suite(suite: &Suite) -> Result<()> {
         recording.scenarios.push((scenario.name.clone(), outcomes));
     }
     // The file helps to repair incomplete scenarios, and the tests refuse it.
-    std::fs::write(
-        files::path(&files::recording_name(suite)),
-        recording.to_string(),
-    )?;
+    std::fs::write(files::path(&files::recording_name(suite)), recording.to_string())?;
     ensure!(incomplete.is_empty(), "scenarios end early:{incomplete}");
     Ok(())
 }

@@ -35,22 +35,12 @@ pub fn replay(pattern: &str) -> Result<Report> {
     ensure!(!suites.is_empty(), "no scenario matches {pattern}");
     let results = workers::for_each(&suites, |suite| {
         let start = Instant::now();
-        let mut replay = Replay {
-            accepted: &accepted,
-            report: Report::default(),
-            used: vec![],
-        };
+        let mut replay = Replay { accepted: &accepted, report: Report::default(), used: vec![] };
         if let Err(error) = replay.suite(suite, |scenario| is_selected(suite, scenario)) {
-            replay
-                .report
-                .failures
-                .push(format!("{}: {error:#}\n", suite.name));
+            replay.report.failures.push(format!("{}: {error:#}\n", suite.name));
         }
         let (agreeing, seconds) = (replay.report.agreeing, start.elapsed().as_secs());
-        println!(
-            "{}: {agreeing} scenarios agree after {seconds} s",
-            suite.name
-        );
+        println!("{}: {agreeing} scenarios agree after {seconds} s", suite.name);
         replay
     });
     let (mut total, mut used) = (Report::default(), vec![]);
@@ -61,9 +51,7 @@ pub fn replay(pattern: &str) -> Result<Report> {
     }
     if pattern == "*" {
         // The tests of the builder check the places of its own recordings.
-        let places = accepted
-            .places()
-            .filter(|place| !place.scenario.starts_with("builds/"));
+        let places = accepted.places().filter(|place| !place.scenario.starts_with("builds/"));
         for Location { scenario, fact, .. } in places.filter(|place| !used.contains(place)) {
             let failure =
                 format!("differences.txt: remove `at {scenario}: {fact}`, which agrees\n");
@@ -93,8 +81,7 @@ impl Replay<'_> {
             for (programs, suffix) in variants(scenario) {
                 let name = format!("{}/{}{suffix}", suite.name, scenario.name);
                 let mut differences = compare(recorded, &runner.run(scenario, *programs)?);
-                self.used
-                    .extend(self.accepted.remove(&name, &mut differences));
+                self.used.extend(self.accepted.remove(&name, &mut differences));
                 if !differences.is_empty() {
                     let failure = format!("{name}\n{}", describe(&differences));
                     self.report.failures.push(failure);

@@ -22,10 +22,7 @@ pub(crate) struct Answer {
 
 impl Answer {
     pub(crate) fn of_response(target: &str, response: &Response) -> Result<Self> {
-        let headers = response
-            .head
-            .lines()
-            .filter_map(|line| line.split_once(": "));
+        let headers = response.head.lines().filter_map(|line| line.split_once(": "));
         let headers = headers.map(|(name, value)| (name.to_lowercase(), value.to_owned()));
         let is_failure = response.status >= 400;
         let document = if is_failure {
@@ -59,12 +56,7 @@ impl Answer {
     }
 
     pub(crate) fn of_program(code: i32, document: Value) -> Self {
-        Self {
-            status: code,
-            document,
-            headers: vec![],
-            is_failure: code != 0,
-        }
+        Self { status: code, document, headers: vec![], is_failure: code != 0 }
     }
 }
 
@@ -76,14 +68,9 @@ pub(crate) fn output(stdout: &[u8], stderr: &[u8]) -> Value {
     }
     let texts = [("stdout", stdout), ("stderr", stderr)].into_iter();
     let texts = texts.filter(|(_, bytes)| !bytes.is_empty());
-    let fields: Map<_, _> = texts
-        .map(|(name, bytes)| (name.to_owned(), text(bytes).into()))
-        .collect();
-    if fields.is_empty() {
-        Value::Null
-    } else {
-        fields.into()
-    }
+    let fields: Map<_, _> =
+        texts.map(|(name, bytes)| (name.to_owned(), text(bytes).into())).collect();
+    if fields.is_empty() { Value::Null } else { fields.into() }
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -139,16 +126,11 @@ fn events(bytes: &[u8]) -> Result<Value> {
             "execDuration" => name.clone(),
             _ => format!("{name}={}", plain(value)),
         });
-        let described: Vec<_> = [plain(&event["scope"])]
-            .into_iter()
-            .chain(described)
-            .collect();
+        let described: Vec<_> = [plain(&event["scope"])].into_iter().chain(described).collect();
         // The command follows the name of some actions.
         let (name, detail) = action.split_once(": ").unwrap_or((&action, ""));
         let key = unique(name.to_owned(), |key| object.get(key).is_some());
-        object[key] = format!("{} {detail}", described.join(" "))
-            .trim_end()
-            .into();
+        object[key] = format!("{} {detail}", described.join(" ")).trim_end().into();
         let earlier = object["order"].as_str().unwrap_or_default();
         object["order"] = format!("{earlier} {name}").trim_start().into();
     }

@@ -54,10 +54,8 @@ impl Runner {
     ) -> Result<Vec<Outcome>> {
         let engine = &self.engine;
         engine.reset()?;
-        let texts = vec![
-            (engine.dir().display().to_string(), "<dir>"),
-            (engine.registry(), "<registry>"),
-        ];
+        let texts =
+            vec![(engine.dir().display().to_string(), "<dir>"), (engine.registry(), "<registry>")];
         let mut run = Run {
             engine,
             actions: Actions::new(engine, programs),
@@ -104,10 +102,8 @@ impl Run<'_> {
             facts.retain(|path, _| path == MESSAGE);
         } else if !step.bases.is_empty() && !answer.is_failure {
             let bases = step.bases.iter().map(|name| {
-                let (_, facts) = self
-                    .saved
-                    .get(name)
-                    .with_context(|| format!("no answer is named {name}"))?;
+                let (_, facts) =
+                    self.saved.get(name).with_context(|| format!("no answer is named {name}"))?;
                 Ok(selected(facts))
             });
             facts = facts::beyond(&facts, &bases.collect::<Result<Vec<_>>>()?);
@@ -120,11 +116,7 @@ impl Run<'_> {
             facts.insert(TIMEOUT.to_owned(), true.to_string());
         }
         let has_failed = step.is_preparation && step.condition.is_none() && answer.is_failure;
-        let outcome = Outcome {
-            line: step.line.clone(),
-            status: answer.status,
-            facts,
-        };
+        let outcome = Outcome { line: step.line.clone(), status: answer.status, facts };
         if let Some(name) = &step.name {
             self.saved.insert(name.clone(), (answer.document, all));
         }

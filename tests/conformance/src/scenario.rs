@@ -183,9 +183,8 @@ mod tests {
         let shared = "define get\nGET /${args}\n";
         let suite = Suite::parse("s", shared, "== {a,b} c\nget ${each}\n  {}").unwrap();
         let scenarios = suite.scenarios.iter();
-        let found: Vec<_> = scenarios
-            .map(|scenario| (&*scenario.name, &*scenario.steps[0].action))
-            .collect();
+        let found: Vec<_> =
+            scenarios.map(|scenario| (&*scenario.name, &*scenario.steps[0].action)).collect();
         assert_eq!(found, [("a c", "GET /a\n{}"), ("b c", "GET /b\n{}")]);
     }
 

@@ -24,10 +24,7 @@ fn swarmd_answers_as_docker_did() {
     }
     let report = replay(&std::env::var("SCENARIO").unwrap_or_default()).unwrap();
     let (failures, agreeing) = (report.failures.concat(), report.agreeing);
-    assert!(
-        failures.is_empty(),
-        "{failures}{agreeing} other scenarios agree"
-    );
+    assert!(failures.is_empty(), "{failures}{agreeing} other scenarios agree");
 }
 
 #[test]
@@ -49,9 +46,7 @@ fn one_changed_field_is_a_failure() {
     let mut changed = recorded.to_vec();
     *changed[1].facts.get_mut("HostConfig.PidsLimit").unwrap() = "51".to_owned();
     let mut differences = compare(recorded, &changed);
-    files::accepted()
-        .unwrap()
-        .remove("fields/PidsLimit", &mut differences);
+    files::accepted().unwrap().remove("fields/PidsLimit", &mut differences);
     let differences: Vec<_> = differences.iter().map(ToString::to_string).collect();
     assert_eq!(differences, ["HostConfig.PidsLimit: 50 in Docker, 51 here"]);
 }

@@ -54,18 +54,11 @@ fn applications() -> [Application; 10] {
             &["tomcat10", "tomcat10-admin"],
             include_str!("applications/tomcat.sh"),
         ),
-        with_script(
-            "radicale",
-            &["radicale"],
-            include_str!("applications/radicale.sh"),
-        ),
+        with_script("radicale", &["radicale"], include_str!("applications/radicale.sh")),
         Application {
             name: "nginx",
             packages: &["nginx"],
-            file: (
-                "etc/nginx/conf.d/default.conf",
-                include_str!("applications/nginx.conf"),
-            ),
+            file: ("etc/nginx/conf.d/default.conf", include_str!("applications/nginx.conf")),
             config: json!({
                 "Cmd": ["nginx", "-g", "daemon off;"],
                 "ExposedPorts": { "80/tcp": {} },
@@ -87,10 +80,7 @@ fn applications() -> [Application; 10] {
         Application {
             name: "postgres",
             packages: &["postgresql"],
-            file: (
-                "usr/bin/docker-entrypoint.sh",
-                include_str!("applications/postgres.sh"),
-            ),
+            file: ("usr/bin/docker-entrypoint.sh", include_str!("applications/postgres.sh")),
             config: json!({
                 "User": "server",
                 "Env": ["PGDATA=/data/postgres"],

@@ -23,9 +23,7 @@ impl Authority {
     /// If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
-        ["pebble", "openssl", "curl"]
-            .iter()
-            .all(|it| has_package(it, it))
+        ["pebble", "openssl", "curl"].iter().all(|it| has_package(it, it))
     }
 
     /// Starts both servers. DNS knows only these hosts, and gives them this address.
@@ -55,23 +53,15 @@ impl Authority {
             ),
             root: dir.join("root.crt"),
         };
-        curl(
-            lab,
-            &format!("-o root.crt https://{own}:15000/roots/0 https://{own}:14000/dir"),
-        )?;
-        hosts
-            .iter()
-            .try_for_each(|host| Self::point(lab, host, address))?;
+        curl(lab, &format!("-o root.crt https://{own}:15000/roots/0 https://{own}:14000/dir"))?;
+        hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
         Ok(authority)
     }
 
     /// Replaces the address of a host.
     pub fn point(lab: &Lab, host: &str, address: IpAddr) -> Result<()> {
         let record = json!({"host": host, "addresses": [address.to_string()]});
-        curl(
-            lab,
-            &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"),
-        )
+        curl(lab, &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"))
     }
 
     /// The number of times that pebble has logged a text.

@@ -45,11 +45,7 @@ pub fn whoami(at: SocketAddr) -> Result<Caller> {
 
 /// Like [`whoami`], from a given client address.
 pub fn whoami_from(client: IpAddr, at: SocketAddr) -> Result<Caller> {
-    let family = if at.is_ipv4() {
-        AddressFamily::INET
-    } else {
-        AddressFamily::INET6
-    };
+    let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = rustix::net::socket(family, SocketType::STREAM, None)?;
     rustix::net::bind(&socket, &SocketAddr::new(client, 0))?;
     rustix::net::connect(&socket, &at).with_context(|| format!("connecting to {at}"))?;
@@ -58,11 +54,7 @@ pub fn whoami_from(client: IpAddr, at: SocketAddr) -> Result<Caller> {
 
 /// Sends a datagram from a new port.
 pub fn whoami_by_udp(at: SocketAddr) -> Result<Caller> {
-    let any: IpAddr = if at.is_ipv4() {
-        [0; 4].into()
-    } else {
-        [0_u16; 8].into()
-    };
+    let any: IpAddr = if at.is_ipv4() { [0; 4].into() } else { [0_u16; 8].into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0))?;
     socket.set_read_timeout(Some(CALL_MAX))?;
     socket.connect(at)?;
@@ -81,11 +73,7 @@ pub fn has_sctp() -> bool {
 
 /// Sends an SCTP message.
 pub fn whoami_by_sctp(at: SocketAddr) -> Result<Caller> {
-    let family = if at.is_ipv4() {
-        AddressFamily::INET
-    } else {
-        AddressFamily::INET6
-    };
+    let family = if at.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = rustix::net::socket(family, SocketType::STREAM, Some(ipproto::SCTP))?;
     rustix::net::connect(&socket, &at).with_context(|| format!("connecting to {at} by SCTP"))?;
     let mut stream = TcpStream::from(socket);
@@ -121,10 +109,7 @@ impl Conversation {
         stream.set_read_timeout(Some(CALL_MAX))?;
         stream.set_write_timeout(Some(CALL_MAX))?;
         stream.set_nodelay(true)?;
-        Ok(Self {
-            reader: BufReader::new(stream),
-            stays: true,
-        })
+        Ok(Self { reader: BufReader::new(stream), stays: true })
     }
 
     /// Whether the service keeps the connection open.

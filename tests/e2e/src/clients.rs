@@ -57,16 +57,14 @@ impl Client {
             Self::Cli29 => (CondaForge("docker-cli=29.5.2"), "bin/docker"),
             Self::Compose => (CondaForge("docker-compose=5.5.1"), "bin/docker-compose"),
             Self::Buildx => (CondaForge("docker-buildx=0.34.1"), "bin/docker-buildx"),
-            Self::DebianBuildx => (
-                DebianUnstable("docker-buildx"),
-                "usr/libexec/docker/cli-plugins/docker-buildx",
-            ),
+            Self::DebianBuildx => {
+                (DebianUnstable("docker-buildx"), "usr/libexec/docker/cli-plugins/docker-buildx")
+            }
             Self::Ansible => (PyPi("ansible==11.13.0"), ""),
             Self::DebianCli => (DebianUnstable("docker-cli"), "usr/bin/docker"),
-            Self::DebianCompose => (
-                DebianUnstable("docker-compose"),
-                "usr/libexec/docker/cli-plugins/docker-compose",
-            ),
+            Self::DebianCompose => {
+                (DebianUnstable("docker-compose"), "usr/libexec/docker/cli-plugins/docker-compose")
+            }
             Self::Dockerd => (DebianSystem("docker.io"), ""),
             Self::DockerPy => (PyPi("docker==7.2.0"), ""),
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
@@ -194,11 +192,7 @@ fn download_from_debian(dir: &Path, action: &[&str]) -> Result<Vec<PathBuf>> {
     let options = options.map(|(name, path)| format!("-oDir::{name}={}", dir.join(path).display()));
     for action in [&["update"], action] {
         let mut apt = Command::new("apt-get");
-        apt.args([
-            "-qq",
-            "-oDir::Etc::sourceparts=-",
-            "-oAPT::Sandbox::User=root",
-        ]);
+        apt.args(["-qq", "-oDir::Etc::sourceparts=-", "-oAPT::Sandbox::User=root"]);
         run(apt.current_dir(dir).args(&options).args(action))?;
     }
     let files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());

@@ -174,9 +174,7 @@ impl Drop for Docker {
 /// The unsupported calls in the log of a daemon for which the compatibility page gives no reason.
 #[must_use]
 pub fn unlisted_calls(log: &str) -> Vec<&str> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(PAGE);
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(PAGE);
     let page = fs::read_to_string(page).unwrap_or_default();
     let has_reason = |call: &&str| {
         let row = format!("| `{call}` |");

@@ -63,8 +63,7 @@ impl DockerRegistry {
         // YAML includes JSON.
         fs::write(&path, config.to_string())?;
         let args = ["serve".to_owned(), path.to_string_lossy().into_owned()];
-        lab.node(node)
-            .launch(&dir.join("usr/bin/docker-registry"), &args)?;
+        lab.node(node).launch(&dir.join("usr/bin/docker-registry"), &args)?;
         let address = SocketAddr::new(lab.node(node).address(), PORT);
         wait_for("the registry", || {
             let connected = lab.outside(|| Ok(TcpStream::connect(address)?));
@@ -73,10 +72,7 @@ impl DockerRegistry {
         for client in &lab.nodes()[..node] {
             configure(client, address, &authority.pem())?;
         }
-        Ok(Self {
-            node,
-            password: dir.join("password"),
-        })
+        Ok(Self { node, password: dir.join("password") })
     }
 
     /// Runs a `login` command with the name and the password of the registry's user.

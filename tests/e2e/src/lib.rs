@@ -111,10 +111,7 @@ pub fn with_environment(
     let swarmd = dir.join("swarmd-with-environment");
     std::fs::write(&swarmd, script)?;
     std::fs::set_permissions(&swarmd, PermissionsExt::from_mode(0o755))?;
-    Ok(Programs {
-        swarmd,
-        ..programs.clone()
-    })
+    Ok(Programs { swarmd, ..programs.clone() })
 }
 
 /// A reproducible random number generator (splitmix64).

@@ -62,11 +62,7 @@ impl Load {
             let (shared, at) = (Arc::clone(&shared), *at);
             clients.push(lab.stay_outside(move || long(&shared, at, started)));
         }
-        Self {
-            shared,
-            clients,
-            started,
-        }
+        Self { shared, clients, started }
     }
 
     /// Successful requests so far.
@@ -81,11 +77,7 @@ impl Load {
 
     /// The versions that have answered on new connections so far.
     pub fn versions(&self) -> BTreeSet<String> {
-        self.shared
-            .versions
-            .lock()
-            .expect("a client does not panic")
-            .clone()
+        self.shared.versions.lock().expect("a client does not panic").clone()
     }
 
     /// Stops the clients.
@@ -134,11 +126,7 @@ fn short(shared: &Shared, at: &[SocketAddr], number: usize, started: Instant) ->
         }
         let at = at[turn % at.len()];
         let noted = whoami(at).map(|caller| {
-            shared
-                .versions
-                .lock()
-                .expect("a client does not panic")
-                .insert(caller.version);
+            shared.versions.lock().expect("a client does not panic").insert(caller.version);
         });
         shared.note(noted, at, started);
         std::thread::sleep(SHORT_PAUSE);
@@ -155,9 +143,7 @@ fn long(shared: &Shared, at: SocketAddr, started: Instant) -> Result<()> {
                 None => Conversation::with(at)?,
             };
             let open = conversation.insert(open);
-            let response = open
-                .request("GET /whoami")
-                .context("on a persistent connection")?;
+            let response = open.request("GET /whoami").context("on a persistent connection")?;
             Caller::parse(&response)?;
             if !open.stays() {
                 shared.reconnects.fetch_add(1, Ordering::Relaxed);

@@ -18,9 +18,7 @@ pub struct Step {
 #[must_use]
 pub fn steps(page: &str) -> Vec<Step> {
     let (file, section) = page.split_once('#').unwrap_or((page, ""));
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs/howto")
-        .join(file);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/howto").join(file);
     let mut text = std::fs::read_to_string(path).expect("the page exists");
     if !section.is_empty() {
         let (_, rest) = text

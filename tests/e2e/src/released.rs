@@ -9,13 +9,7 @@ use harness::{Programs, run};
 
 const COMMIT: &str = include_str!("../../released/commit.txt");
 /// Each is the only program of the package with its name.
-const PROGRAMS: [&str; 5] = [
-    "swarmd",
-    "swarmctl",
-    "swarm-shim",
-    "swarm-datapath",
-    "swarm-proxy",
-];
+const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
 
 /// Why the release cannot be built here, if so.
 #[must_use]
@@ -54,10 +48,7 @@ fn build(work: &Path) -> Result<()> {
     let (archive, programs) = (work.join("source.tar"), work.join("programs"));
     fs::create_dir_all(&programs)?;
     run(git().args(["archive", COMMIT.trim(), "-o"]).arg(&archive))?;
-    run(Command::new("tar")
-        .arg("-xf")
-        .arg(&archive)
-        .current_dir(work))?;
+    run(Command::new("tar").arg("-xf").arg(&archive).current_dir(work))?;
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--locked", "--bins", "--message-format=json"]);
     cargo.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));

@@ -27,24 +27,17 @@ pub struct Site {
 impl Site {
     #[must_use]
     pub fn http(host: &str) -> Self {
-        Self {
-            host: host.to_owned(),
-            tls: None,
-        }
+        Self { host: host.to_owned(), tls: None }
     }
 
     /// Trusts only the certificate in this file.
     pub fn https(host: &str, root: &Path) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(root)?)?;
-        let mut config = ClientConfig::builder()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let mut config =
+            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         config.resumption = Resumption::disabled();
-        Ok(Self {
-            tls: Some(Arc::new(config)),
-            ..Self::http(host)
-        })
+        Ok(Self { tls: Some(Arc::new(config)), ..Self::http(host) })
     }
 
     /// Sends a request such as `GET /`, with headers such as `Cookie: a=1`.
@@ -61,13 +54,7 @@ impl Site {
         body: &[u8],
     ) -> Result<Response> {
         let length = format!("Content-Length: {}", body.len());
-        self.send(
-            node,
-            call,
-            &[headers, &[&length]].concat(),
-            body,
-            harness::TIMEOUT,
-        )
+        self.send(node, call, &[headers, &[&length]].concat(), body, harness::TIMEOUT)
     }
 
     fn send(
@@ -78,13 +65,8 @@ impl Site {
         body: &[u8],
         limit: Duration,
     ) -> Result<Response> {
-        let first = format!(
-            "{call} HTTP/1.1\r\nHost: {}\r\nConnection: close",
-            self.host
-        );
-        let request = [&[first.as_str()], headers, &["\r\n"]]
-            .concat()
-            .join("\r\n");
+        let first = format!("{call} HTTP/1.1\r\nHost: {}\r\nConnection: close", self.host);
+        let request = [&[first.as_str()], headers, &["\r\n"]].concat().join("\r\n");
         let request = [request.as_bytes(), body].concat();
         if self.tls.is_none() {
             return exchange(connect(node, 80, limit)?, &request);
@@ -97,12 +79,7 @@ impl Site {
     /// Returns the text of a successful response.
     pub fn get(&self, node: IpAddr, path: &str, headers: &[&str]) -> Result<String> {
         let response = self.request(node, &format!("GET {path}"), headers)?;
-        ensure!(
-            response.status == 200,
-            "{node}: {} {}",
-            response.status,
-            response.text()
-        );
+        ensure!(response.status == 200, "{node}: {} {}", response.status, response.text());
         Ok(response.text())
     }
 
@@ -116,12 +93,7 @@ impl Site {
 
     /// The verified certificate that a node presents.
     pub fn certificate(&self, node: IpAddr) -> Result<Vec<u8>> {
-        Ok(self
-            .handshake(node)?
-            .conn
-            .peer_certificates()
-            .context("no certificate")?[0]
-            .to_vec())
+        Ok(self.handshake(node)?.conn.peer_certificates().context("no certificate")?[0].to_vec())
     }
 
     fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {

@@ -42,9 +42,6 @@ pub(crate) fn ignored_files(data: &[u8]) {
         && ignore.skips_below(path)
     {
         let below = format!("{path}/below");
-        assert!(
-            ignore.line(&below).is_some(),
-            "{path} is skipped, but not {below}"
-        );
+        assert!(ignore.line(&below).is_some(), "{path} is skipped, but not {below}");
     }
 }

@@ -44,11 +44,7 @@ pub(crate) fn csr(data: &[u8]) {
     for text in [&*String::from_utf8_lossy(data), &wrapped] {
         let (validity, now) = (Duration::from_secs(3600), Timestamp::now());
         let cluster_id = ClusterId::from_number(1);
-        let node = Subject {
-            cluster_id,
-            role: NodeRole::Worker,
-            node_id: NodeId::from_number(2),
-        };
+        let node = Subject { cluster_id, role: NodeRole::Worker, node_id: NodeId::from_number(2) };
         let client = ClientSubject {
             cluster_id,
             role: ClientRole::Reader,

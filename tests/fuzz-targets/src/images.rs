@@ -37,11 +37,7 @@ pub(crate) fn auth_challenge(data: &[u8]) {
 pub(crate) fn layer(data: &[u8]) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let options = Options {
-        limits: Limits {
-            layer_bytes_max: 1 << 20,
-            entries_max: 1000,
-            ..Limits::default()
-        },
+        limits: Limits { layer_bytes_max: 1 << 20, entries_max: 1000, ..Limits::default() },
         ..Options::default()
     };
     let store = ImageStore::open(&dir.path().join("store"), options).expect("an empty store");

@@ -85,11 +85,7 @@ fn session(message: dispatcher::AgentMessage) {
     use dispatcher::agent_message::Message;
     match message.message {
         Some(Message::Register(register)) => {
-            drop(
-                register
-                    .description
-                    .map(types::node::NodeDescription::try_from),
-            );
+            drop(register.description.map(types::node::NodeDescription::try_from));
         }
         Some(Message::Description(description)) => {
             drop(types::node::NodeDescription::try_from(description));

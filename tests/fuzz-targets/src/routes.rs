@@ -14,14 +14,7 @@ pub(crate) fn proxy_request(data: &[u8]) {
     check_route(&uri.unwrap_or_default(), &map);
     headers::upgrade(&map);
     headers::rewrite_response(&mut map.clone());
-    trial::decide(
-        &Trial {
-            share: 50,
-            ..Trial::default()
-        },
-        &map,
-        0,
-    );
+    trial::decide(&Trial { share: 50, ..Trial::default() }, &map, 0);
     trial::set_cookie(&mut map, 0, true);
     let ours = HeaderValue::from_static("ours");
     let origin = Origin {
@@ -46,27 +39,14 @@ pub(crate) fn proxy_request(data: &[u8]) {
 
 fn header(line: &[u8]) -> Option<(HeaderName, HeaderValue)> {
     let mut parts = line.splitn(2, |&byte| byte == b':');
-    Some((
-        parts.next()?.try_into().ok()?,
-        parts.next()?.try_into().ok()?,
-    ))
+    Some((parts.next()?.try_into().ok()?, parts.next()?.try_into().ok()?))
 }
 
 fn check_route(uri: &Uri, map: &HeaderMap) -> Option<()> {
-    let routes =
-        [("a.test", ""), ("a.test", "/api"), ("*.a.test", "/api/v1")].map(|(host, path)| Route {
-            host: host.into(),
-            path: path.into(),
-            ..Route::default()
-        });
-    let service = RoutedService {
-        routes: routes.into(),
-        ..RoutedService::default()
-    };
-    let routes = Routes::default().updated(Table {
-        services: vec![service],
-        ..Table::default()
-    });
+    let routes = [("a.test", ""), ("a.test", "/api"), ("*.a.test", "/api/v1")]
+        .map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() });
+    let service = RoutedService { routes: routes.into(), ..RoutedService::default() };
+    let routes = Routes::default().updated(Table { services: vec![service], ..Table::default() });
     let authority = target::authority(uri, map).ok()?;
     let host = routes.host(&target::host(&authority).ok()?)?;
     let prefix = &host.route(uri.path()).ok()?.spec.path;

@@ -13,9 +13,7 @@ mod seeds;
 const CASES: u32 = 256;
 
 fn corpus(target: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../fuzz/corpus")
-        .join(target)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(target)
 }
 
 fn files(target: &str) -> Vec<Vec<u8>> {
@@ -24,10 +22,7 @@ fn files(target: &str) -> Vec<Vec<u8>> {
         .map(|entry| entry.unwrap().path())
         .collect();
     paths.sort();
-    paths
-        .iter()
-        .map(|path| std::fs::read(path).unwrap())
-        .collect()
+    paths.iter().map(|path| std::fs::read(path).unwrap()).collect()
 }
 
 #[test]
@@ -79,10 +74,7 @@ fn invalid_input_never_panics() {
                 data
             });
         let random = proptest::collection::vec(any::<u8>(), 0..512);
-        let config = Config {
-            failure_persistence: None,
-            ..Config::with_cases(CASES)
-        };
+        let config = Config { failure_persistence: None, ..Config::with_cases(CASES) };
         TestRunner::new(config)
             .run(&prop_oneof![damaged, random], |data| {
                 run(target, &data);

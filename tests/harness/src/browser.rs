@@ -49,52 +49,32 @@ impl Browser {
             hub: Namespace::open(format!("/run/netns/{hub}"))?,
             session: String::new(),
             _driver: lab.outside(|| {
-                Server::start(
-                    &home,
-                    "driver",
-                    "HOME=$PWD TMPDIR=$PWD chromedriver --port=9515",
-                )
+                Server::start(&home, "driver", "HOME=$PWD TMPDIR=$PWD chromedriver --port=9515")
             })?,
         };
-        wait_for("chromedriver", || {
-            browser.call("status", &Value::Null).map(Ok)
-        })?;
-        let hosts = format!(
-            "--host-resolver-rules=MAP *.example.com {}",
-            lab.node(0).address()
-        );
+        wait_for("chromedriver", || browser.call("status", &Value::Null).map(Ok))?;
+        let hosts = format!("--host-resolver-rules=MAP *.example.com {}", lab.node(0).address());
         let options = json!({"capabilities": {"alwaysMatch": {
             "goog:chromeOptions": {"args": ([words(OPTIONS), vec![&hosts]].concat())},
             "goog:loggingPrefs": {"browser": "WARNING"},
             "timeouts": {"script": TIMEOUT.as_secs() * 1000},
         }}});
         let session = browser.call("session", &options)?;
-        browser.session = format!(
-            "session/{}/",
-            session["sessionId"].as_str().context("no session")?
-        );
+        browser.session =
+            format!("session/{}/", session["sessionId"].as_str().context("no session")?);
         Ok(browser)
     }
 
     /// Sends a command of WebDriver; without a body, as GET.
     pub fn call(&self, command: &str, body: &Value) -> Result<Value> {
         let mut curl = Command::new("curl");
-        curl.args([
-            "-sS",
-            "--noproxy",
-            "*",
-            &format!("127.0.0.1:9515/{}{command}", self.session),
-        ]);
+        curl.args(["-sS", "--noproxy", "*", &format!("127.0.0.1:9515/{}{command}", self.session)]);
         if !body.is_null() {
             curl.args(["-d", &body.to_string()]);
         }
         let value =
             serde_json::from_str::<Value>(&self.hub.inside(|| run(&mut curl))?)?["value"].take();
-        ensure!(
-            value["error"].is_null(),
-            "{command} {body}: {}",
-            value["message"]
-        );
+        ensure!(value["error"].is_null(), "{command} {body}: {}", value["message"]);
         Ok(value)
     }
 
@@ -104,27 +84,19 @@ impl Browser {
 
     /// The value of an expression of JavaScript, or that of its promise.
     pub fn evaluate(&self, expression: &str) -> Result<Value> {
-        self.call(
-            "execute/sync",
-            &json!({"script": format!("return {expression}"), "args": []}),
-        )
+        self.call("execute/sync", &json!({"script": format!("return {expression}"), "args": []}))
     }
 
     /// Waits until an expression is true.
     pub fn wait(&self, condition: &str) -> Result<()> {
-        wait_for(condition, || {
-            match self.evaluate(&format!("!!({condition})"))? == true {
-                true => Ok(Ok(())),
-                false => self.text().map(Err),
-            }
+        wait_for(condition, || match self.evaluate(&format!("!!({condition})"))? == true {
+            true => Ok(Ok(())),
+            false => self.text().map(Err),
         })
     }
 
     pub fn wait_text(&self, text: &str) -> Result<()> {
-        self.wait(&format!(
-            "document.body.innerText.includes({})",
-            json!(text)
-        ))
+        self.wait(&format!("document.body.innerText.includes({})", json!(text)))
     }
 
     /// Waits for the element with a CSS selector, and clicks it.
@@ -140,16 +112,13 @@ impl Browser {
 
     fn operate(&self, selector: &str, command: &str, body: &Value) -> Result<()> {
         wait_for(selector, || {
-            let element = self.call(
-                "element",
-                &json!({"using": "css selector", "value": selector}),
-            )?;
+            let element =
+                self.call("element", &json!({"using": "css selector", "value": selector}))?;
             let id = element
                 .as_object()
                 .and_then(|it| it.values().next()?.as_str())
                 .context("no element")?;
-            self.call(&format!("element/{id}/{command}"), body)
-                .map(|_| Ok(()))
+            self.call(&format!("element/{id}/{command}"), body).map(|_| Ok(()))
         })
     }
 
@@ -160,10 +129,7 @@ impl Browser {
 
     /// Sends a command of the DevTools protocol.
     pub fn devtools(&self, command: &str, parameters: &Value) -> Result<Value> {
-        self.call(
-            "goog/cdp/execute",
-            &json!({"cmd": command, "params": parameters}),
-        )
+        self.call("goog/cdp/execute", &json!({"cmd": command, "params": parameters}))
     }
 
     /// Sets the size of the page in pixels, and the colors: `light` or `dark`.
@@ -181,18 +147,11 @@ impl Browser {
     /// Writes a PNG file.
     pub fn screenshot(&self, file: &Path) -> Result<()> {
         let image = self.call("screenshot", &Value::Null)?;
-        Ok(std::fs::write(
-            file,
-            BASE64_STANDARD.decode(image.as_str().unwrap_or_default())?,
-        )?)
+        Ok(std::fs::write(file, BASE64_STANDARD.decode(image.as_str().unwrap_or_default())?)?)
     }
 
     /// The visible text of the page.
     pub fn text(&self) -> Result<String> {
-        Ok(self
-            .evaluate("document.body.innerText")?
-            .as_str()
-            .unwrap_or_default()
-            .to_owned())
+        Ok(self.evaluate("document.body.innerText")?.as_str().unwrap_or_default().to_owned())
     }
 }

@@ -21,20 +21,14 @@ pub struct Dashboard<'a> {
 
 impl<'a> Dashboard<'a> {
     pub fn of_socket(lab: &Lab, browser: &'a Browser, socket: &Path) -> Result<Self> {
-        Self::start(
-            lab,
-            browser,
-            &format!("SWARM_HOST=unix://{}", socket.display()),
-        )
+        Self::start(lab, browser, &format!("SWARM_HOST=unix://{}", socket.display()))
     }
 
     /// Uses a context of this name with TLS, which the first node creates.
     pub fn of_client(lab: &Lab, browser: &'a Browser, name: &str, role: &str) -> Result<Self> {
         let file = lab.dir().join(format!("{name}.context"));
-        lab.node(0).try_run(&format!(
-            "client create --role {role} -o {} {name}",
-            file.display()
-        ))?;
+        lab.node(0)
+            .try_run(&format!("client create --role {role} -o {} {name}", file.display()))?;
         let mut import = lab.node(0).ctl_command(&["context", "import", name]);
         crate::run(import.arg(file).env_clear().env("HOME", lab.dir()))?;
         Self::start(lab, browser, &format!("SWARM_CONTEXT={name}"))
@@ -51,30 +45,16 @@ impl<'a> Dashboard<'a> {
         let server = lab.outside(|| Server::start(&dir, "dashboard", &line))?;
         let url = wait_for("the dashboard", || {
             let output = server.output();
-            Ok(output
-                .split_once("\nOpening")
-                .map(|it| it.0.to_owned())
-                .ok_or(output))
+            Ok(output.split_once("\nOpening").map(|it| it.0.to_owned()).ok_or(output))
         })?;
-        let mut files = std::fs::read_dir(dir)?
-            .flatten()
-            .map(|it| it.path().display().to_string());
+        let mut files = std::fs::read_dir(dir)?.flatten().map(|it| it.path().display().to_string());
         browser.open(&format!(
             "file://{}",
             files.find(|it| it.ends_with(".html")).context("no file")?
         ))?;
         browser.wait(IS_LIVE)?;
-        let base = browser
-            .evaluate("document.baseURI")?
-            .as_str()
-            .context("no address")?
-            .to_owned();
-        Ok(Self {
-            browser,
-            url,
-            base,
-            _server: server,
-        })
+        let base = browser.evaluate("document.baseURI")?.as_str().context("no address")?.to_owned();
+        Ok(Self { browser, url, base, _server: server })
     }
 
     /// Opens a page such as `nodes`, and waits for its first update.

@@ -42,11 +42,7 @@ impl Debian {
         fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
         let lock = File::create(dir.join("lock"))?;
         lock.lock()?;
-        let debian = Self {
-            dir: dir.to_owned(),
-            status: dir.join("status"),
-            _lock: lock,
-        };
+        let debian = Self { dir: dir.to_owned(), status: dir.join("status"), _lock: lock };
         let installers = INSTALLERS.iter().map(|name| {
             let fields = "Architecture: all\nMulti-Arch: allowed\nVersion: 9999";
             installed(&format!("Package: {name}\n{fields}\n"))
@@ -97,14 +93,9 @@ impl Debian {
         let mut install = Command::new("apt-get");
         install.args(["-qq", "--yes", "--no-install-recommends"]);
         install.args(["--download-only", "-o", "APT::Sandbox::User=root"]);
-        let dirs = [
-            ("State::status", self.status.as_path()),
-            ("Cache::archives", to),
-        ];
+        let dirs = [("State::status", self.status.as_path()), ("Cache::archives", to)];
         for (name, path) in dirs {
-            install
-                .arg("-o")
-                .arg(format!("Dir::{name}={}", path.display()));
+            install.arg("-o").arg(format!("Dir::{name}={}", path.display()));
         }
         run(install.arg("install").args(names)).map(drop)
     }

@@ -47,12 +47,7 @@ const SHOP_PORT: u16 = 8000;
 impl<'a> Demo<'a> {
     /// Creates a demo in an empty lab, which runs `image` instead of the example if given.
     pub fn new(lab: &'a mut Lab, reporter: &'a mut dyn Reporter, image: Option<PathBuf>) -> Self {
-        Self {
-            lab,
-            reporter,
-            image,
-            registry: None,
-        }
+        Self { lab, reporter, image, registry: None }
     }
 
     pub fn run(&mut self) -> Result<()> {
@@ -78,8 +73,7 @@ impl<'a> Demo<'a> {
         let start = Instant::now();
         self.lab.form_swarm(MANAGERS, WORKERS)?;
         self.wait_nodes_ready(MANAGERS + WORKERS)?;
-        self.reporter
-            .report(&format!("All nodes are ready after {}.", seconds(start)));
+        self.reporter.report(&format!("All nodes are ready after {}.", seconds(start)));
         self.show(0, &["node", "ls"])
     }
 
@@ -104,8 +98,7 @@ impl<'a> Demo<'a> {
 
     /// Loads both versions of the example image on every node, without a registry.
     pub fn load_images(&mut self) -> Result<()> {
-        self.reporter
-            .report("Loading images from files on each node.");
+        self.reporter.report("Loading images from files on each node.");
         self.lab.load_example("1")?;
         self.lab.load_example("2")?;
         self.show(0, &["image", "ls"])
@@ -142,14 +135,10 @@ impl<'a> Demo<'a> {
         let create = [&create[..], &["--detach", &image]].concat();
         self.show(0, &create)?;
         self.wait_replicas("web", "5/5")?;
-        self.reporter.report(&format!(
-            "Five replicas are running after {}.",
-            seconds(start)
-        ));
+        self.reporter.report(&format!("Five replicas are running after {}.", seconds(start)));
         self.show(0, &["service", "ps", "web"])?;
         if self.image.is_some() {
-            self.reporter
-                .report("Skipping HTTP requests, because the image is not the example.");
+            self.reporter.report("Skipping HTTP requests, because the image is not the example.");
             return Ok(());
         }
         self.fetch_everywhere("version 1")
@@ -165,8 +154,7 @@ impl<'a> Demo<'a> {
 
     /// Creates a second service without a network, which is scaled later.
     pub fn create_second(&mut self) -> Result<()> {
-        self.reporter
-            .report("Creating a second service with two replicas.");
+        self.reporter.report("Creating a second service with two replicas.");
         self.manager()?.ctl(&[
             "service",
             "create",
@@ -185,14 +173,10 @@ impl<'a> Demo<'a> {
     /// Kills a container and waits for its replacement.
     pub fn kill_container(&mut self) -> Result<()> {
         let node = self.lab.node(MANAGERS);
-        let victim = *node
-            .container_pids()?
-            .first()
-            .context("a container runs on the worker")?;
+        let victim = *node.container_pids()?.first().context("a container runs on the worker")?;
         let name = node.name().to_owned();
-        self.reporter.report(&format!(
-            "Killing a container on {name} (PID {victim}) with SIGKILL."
-        ));
+        self.reporter
+            .report(&format!("Killing a container on {name} (PID {victim}) with SIGKILL."));
         let start = Instant::now();
         self.lab.node(MANAGERS).signal(victim, 9)?;
         wait_for("a replacement of the container", || {
@@ -208,10 +192,7 @@ impl<'a> Demo<'a> {
             Ok(if failed { Ok(()) } else { Err(history) })
         })?;
         self.wait_all_running()?;
-        self.reporter.report(&format!(
-            "Its replacement is running after {}.",
-            seconds(start)
-        ));
+        self.reporter.report(&format!("Its replacement is running after {}.", seconds(start)));
         self.show(0, &["service", "ps", "web"])
     }
 
@@ -238,10 +219,7 @@ impl<'a> Demo<'a> {
         self.lab.node_mut(worker).power_on()?;
         self.lab.node(worker).start_daemon()?;
         self.wait_replicas("web", "5/5")?;
-        self.reporter.report(&format!(
-            "`web` has five replicas again after {}.",
-            seconds(start)
-        ));
+        self.reporter.report(&format!("`web` has five replicas again after {}.", seconds(start)));
         Ok(())
     }
 
@@ -249,30 +227,15 @@ impl<'a> Demo<'a> {
     pub fn kill_leader(&mut self) -> Result<()> {
         let leader = self.leader()?;
         let name = self.lab.node(leader).name().to_owned();
-        self.reporter
-            .report(&format!("Powering off the leader, {name}."));
+        self.reporter.report(&format!("Powering off the leader, {name}."));
         self.lab.node_mut(leader).power_off();
         let start = Instant::now();
         wait_for("a write to be accepted", || {
             let label = format!("touched={}", start.elapsed().as_millis());
-            let update = [
-                "service",
-                "update",
-                "--detach",
-                "--label-add",
-                &label,
-                "second",
-            ];
-            Ok(self
-                .manager()?
-                .ctl(&update)
-                .map(drop)
-                .map_err(|error| format!("{error:#}")))
+            let update = ["service", "update", "--detach", "--label-add", &label, "second"];
+            Ok(self.manager()?.ctl(&update).map(drop).map_err(|error| format!("{error:#}")))
         })?;
-        self.reporter.report(&format!(
-            "The new leader accepts writes after {}.",
-            seconds(start)
-        ));
+        self.reporter.report(&format!("The new leader accepts writes after {}.", seconds(start)));
         self.lab.node_mut(leader).power_on()?;
         self.lab.node(leader).start_daemon()?;
         self.wait_replicas("web", "5/5")?;
@@ -282,23 +245,17 @@ impl<'a> Demo<'a> {
 
     /// Scales the second service to 20 replicas.
     pub fn scale(&mut self) -> Result<()> {
-        self.reporter
-            .report("Scaling the second service to 20 replicas.");
+        self.reporter.report("Scaling the second service to 20 replicas.");
         let start = Instant::now();
-        self.manager()?
-            .ctl(&["service", "scale", "--detach", "second=20"])?;
+        self.manager()?.ctl(&["service", "scale", "--detach", "second=20"])?;
         self.wait_replicas("second", "20/20")?;
-        self.reporter.report(&format!(
-            "20 replicas are running after {}.",
-            seconds(start)
-        ));
+        self.reporter.report(&format!("20 replicas are running after {}.", seconds(start)));
         self.show(0, &["service", "ls"])
     }
 
     /// Updates `web` to the second image.
     pub fn update(&mut self) -> Result<()> {
-        self.reporter
-            .report("Updating `web` to a new image, two replicas at a time.");
+        self.reporter.report("Updating `web` to a new image, two replicas at a time.");
         let start = Instant::now();
         let image = self.web_image("2");
         self.manager()?.ctl(&[
@@ -313,57 +270,35 @@ impl<'a> Demo<'a> {
             "web",
         ])?;
         wait_for("the update to complete", || {
-            let state = [
-                "service",
-                "inspect",
-                "--format",
-                "{{.UpdateStatus.State}}",
-                "web",
-            ];
+            let state = ["service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"];
             let state = self.manager()?.ctl(&state)?;
-            Ok(if state.trim() == "completed" {
-                Ok(())
-            } else {
-                Err(state)
-            })
+            Ok(if state.trim() == "completed" { Ok(()) } else { Err(state) })
         })?;
         self.wait_replicas("web", "5/5")?;
-        self.reporter
-            .report(&format!("The update is complete after {}.", seconds(start)));
+        self.reporter.report(&format!("The update is complete after {}.", seconds(start)));
         self.show(0, &["service", "ps", "web"])?;
-        if self.image.is_some() {
-            Ok(())
-        } else {
-            self.fetch_everywhere("version 2")
-        }
+        if self.image.is_some() { Ok(()) } else { self.fetch_everywhere("version 2") }
     }
 
     /// Tries a new version of a service with a published port, and rolls it back.
     fn canary(&mut self) -> Result<()> {
-        self.reporter
-            .report("Trying a new version on a tenth of the connections.");
+        self.reporter.report("Trying a new version on a tenth of the connections.");
         let [old, new] = ["1", "2"].map(|version| self.web_image(version));
         // Another image may not listen at this port.
         let port = self
             .image
             .as_ref()
-            .map_or(format!("--publish {SHOP_PORT}:{WEB_PORT}"), |_| {
-                String::new()
-            });
-        self.manager()?.try_run(&format!(
-            "service create --detach --name shop --replicas 3 {port} {old}"
-        ))?;
+            .map_or(format!("--publish {SHOP_PORT}:{WEB_PORT}"), |_| String::new());
+        self.manager()?
+            .try_run(&format!("service create --detach --name shop --replicas 3 {port} {old}"))?;
         self.wait_replicas("shop", "3/3")?;
         self.show(
             0,
-            &crate::words(&format!(
-                "service update --image {new} --update-steps 10% shop"
-            )),
+            &crate::words(&format!("service update --image {new} --update-steps 10% shop")),
         )?;
         self.show(0, &["service", "ps", "shop"])?;
         self.count_versions(10)?;
-        self.reporter
-            .report("Rolling the canary back. The stable tasks keep running.");
+        self.reporter.report("Rolling the canary back. The stable tasks keep running.");
         self.show(0, &["service", "rollback", "shop"])?;
         self.count_versions(0)
     }
@@ -377,45 +312,26 @@ impl<'a> Demo<'a> {
         let new = wait_for("the share of version 2", || {
             let mut new = 0;
             for _ in 0..100 {
-                new += usize::from(
-                    self.lab
-                        .fetch(address, SHOP_PORT, "/")?
-                        .contains("version 2"),
-                );
+                new += usize::from(self.lab.fetch(address, SHOP_PORT, "/")?.contains("version 2"));
             }
-            Ok(if new == expected {
-                Ok(new)
-            } else {
-                Err(format!("{new} %"))
-            })
+            Ok(if new == expected { Ok(new) } else { Err(format!("{new} %")) })
         })?;
         let counts = format!("version 1: {}\nversion 2: {new}\n", 100 - new);
-        self.reporter.show(
-            &format!("curl http://{address}:{SHOP_PORT}/    # 100 times"),
-            &counts,
-        );
+        self.reporter.show(&format!("curl http://{address}:{SHOP_PORT}/    # 100 times"), &counts);
         Ok(())
     }
 
     /// Reads the logs of all containers of `web` on one manager.
     pub fn logs(&mut self) -> Result<()> {
-        self.reporter
-            .report("Reading the logs of all replicas on one manager.");
-        let logs = self
-            .manager()?
-            .ctl(&["service", "logs", "--tail", "100", "web"])?;
+        self.reporter.report("Reading the logs of all replicas on one manager.");
+        let logs = self.manager()?.ctl(&["service", "logs", "--tail", "100", "web"])?;
         if self.image.is_none() {
             for node in self.lab.nodes() {
                 let mark = format!("@{} ", node.name());
-                ensure!(
-                    logs.contains(&mark),
-                    "no line of {} in:\n{logs}",
-                    node.name()
-                );
+                ensure!(logs.contains(&mark), "no line of {} in:\n{logs}", node.name());
             }
         }
-        self.reporter
-            .show("swarmctl service logs --tail 100 web", &logs);
+        self.reporter.show("swarmctl service logs --tail 100 web", &logs);
         Ok(())
     }
 
@@ -423,24 +339,18 @@ impl<'a> Demo<'a> {
         let mut pages = String::new();
         for node in self.lab.nodes() {
             let page = wait_for(&format!("a page from {}", node.name()), || {
-                Ok(self
-                    .lab
-                    .fetch(node.address(), WEB_PORT, "/")
-                    .map_err(|e| format!("{e:#}")))
+                Ok(self.lab.fetch(node.address(), WEB_PORT, "/").map_err(|e| format!("{e:#}")))
             })?;
             ensure!(page.contains(expected), "{} answered {page:?}", node.name());
             pages += &format!("{}: {page}", node.address());
         }
-        self.reporter
-            .show(&format!("curl http://<each node>:{WEB_PORT}/"), &pages);
+        self.reporter.show(&format!("curl http://<each node>:{WEB_PORT}/"), &pages);
         Ok(())
     }
 
     pub fn manager(&self) -> Result<&Node> {
         let mut managers = self.lab.nodes().iter().take(MANAGERS);
-        managers
-            .find(|node| node.is_on())
-            .context("no manager is switched on")
+        managers.find(|node| node.is_on()).context("no manager is switched on")
     }
 
     /// Index of the leader.
@@ -449,11 +359,7 @@ impl<'a> Demo<'a> {
             let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
             let nodes = self.manager()?.ctl(&list)?;
             let name = nodes.lines().find_map(|line| line.strip_suffix(" Leader"));
-            let index = self
-                .lab
-                .nodes()
-                .iter()
-                .position(|node| Some(node.name()) == name);
+            let index = self.lab.nodes().iter().position(|node| Some(node.name()) == name);
             Ok(index.ok_or(nodes.clone()))
         })
     }
@@ -461,9 +367,7 @@ impl<'a> Demo<'a> {
     /// Waits until this many nodes are ready.
     pub fn wait_nodes_ready(&self, count: usize) -> Result<()> {
         wait_for("the nodes to be ready", || {
-            let nodes = self
-                .manager()?
-                .ctl(&["node", "ls", "--format", "{{.Status}}"])?;
+            let nodes = self.manager()?.ctl(&["node", "ls", "--format", "{{.Status}}"])?;
             let ready = nodes.lines().filter(|status| *status == "Ready").count();
             Ok(if ready == count { Ok(()) } else { Err(nodes) })
         })
@@ -473,12 +377,10 @@ impl<'a> Demo<'a> {
     pub fn wait_replicas(&self, service: &str, replicas: &str) -> Result<()> {
         wait_for(&format!("{service} to be at {replicas}"), || {
             let list =
-                self.manager()?
-                    .ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
+                self.manager()?.ctl(&["service", "ls", "--format", "{{.Name}} {{.Replicas}}"])?;
             let wanted = format!("{service} {replicas}");
-            let there = list
-                .lines()
-                .any(|line| line == wanted || line.starts_with(&format!("{wanted} ")));
+            let there =
+                list.lines().any(|line| line == wanted || line.starts_with(&format!("{wanted} ")));
             Ok(if there { Ok(()) } else { Err(list) })
         })
     }
@@ -486,28 +388,19 @@ impl<'a> Demo<'a> {
     /// Waits until every service has all its tasks running.
     pub fn wait_all_running(&self) -> Result<()> {
         wait_for("all replicas to run", || {
-            let list = self
-                .manager()?
-                .ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
+            let list = self.manager()?.ctl(&["service", "ls", "--format", "{{.Replicas}}"])?;
             let whole = list.lines().all(|line| {
                 let counts = line.split(' ').next().unwrap_or("");
-                counts
-                    .split_once('/')
-                    .is_some_and(|(running, wanted)| running == wanted)
+                counts.split_once('/').is_some_and(|(running, wanted)| running == wanted)
             });
             Ok(if whole { Ok(()) } else { Err(list) })
         })
     }
 
     fn show(&mut self, node: usize, args: &[&str]) -> Result<()> {
-        let node = if self.lab.node(node).is_on() {
-            self.lab.node(node)
-        } else {
-            self.manager()?
-        };
+        let node = if self.lab.node(node).is_on() { self.lab.node(node) } else { self.manager()? };
         let output = node.ctl(args)?;
-        self.reporter
-            .show(&format!("swarmctl {}", args.join(" ")), &output);
+        self.reporter.show(&format!("swarmctl {}", args.join(" ")), &output);
         Ok(())
     }
 }

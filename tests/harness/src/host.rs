@@ -49,10 +49,7 @@ impl HostOptions {
         test_machine::has_namespaces()
             && (self.state_disk_mib.is_none()
                 || test_machine::has_package("mkfs.ext4", "e2fsprogs"))
-            && self
-                .unavailable()
-                .inspect(|reason| test_machine::skip(reason))
-                .is_none()
+            && self.unavailable().inspect(|reason| test_machine::skip(reason)).is_none()
     }
 
     /// The reason why this machine does not support labs with such hosts, if there is one.
@@ -111,10 +108,7 @@ pub fn mount_disk(image: &str, dir: &str) -> Result<()> {
 pub fn mount_cgroups() -> Result<()> {
     let text = std::fs::read_to_string("/proc/self/cgroup")?;
     // Lines are ID:CONTROLLERS:PATH; version 2 has no controllers.
-    let hierarchies: Vec<&str> = text
-        .lines()
-        .filter_map(|line| line.split(':').nth(1))
-        .collect();
+    let hierarchies: Vec<&str> = text.lines().filter_map(|line| line.split(':').nth(1)).collect();
     let options = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     let relatime = options | MountFlags::RELATIME;
     // Some hosts have no mounted cgroups.
@@ -129,11 +123,8 @@ pub fn mount_cgroups() -> Result<()> {
         }
         mount_remount(CGROUPS, options | MountFlags::RDONLY, c"mode=755").context("read-only")?;
     }
-    mount_change(
-        "/",
-        MountPropagationFlags::SHARED | MountPropagationFlags::REC,
-    )
-    .context("failed to share the mounts")
+    mount_change("/", MountPropagationFlags::SHARED | MountPropagationFlags::REC)
+        .context("failed to share the mounts")
 }
 
 fn mount_hierarchy(controllers: &str, flags: MountFlags) -> Result<()> {

@@ -142,10 +142,7 @@ pub fn write_image(name: &str, settings: &Value, layers: &[&Layer], to: &Path) -
 
 fn layer(program: &Path) -> Result<Layer> {
     let bytes = std::fs::read(program).with_context(|| format!("reading {}", program.display()))?;
-    let name = program
-        .file_name()
-        .context("a program has a file name")?
-        .to_string_lossy();
+    let name = program.file_name().context("a program has a file name")?.to_string_lossy();
     let mut files = LayerFiles::default();
     for dir in ["bin/", "tmp/", "etc/"] {
         files.add_dir(dir, 0o755, 0)?;

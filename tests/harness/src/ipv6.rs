@@ -32,13 +32,8 @@ pub fn send_router_advertisement(interface: &str, prefix: Ipv6Addr) -> Result<()
     let index = netdevice::name_to_index(&lookup, interface)
         .with_context(|| format!("no interface {interface}"))?;
     let to = SocketAddrV6::new(ALL_NODES, 0, 0, index);
-    sendto(
-        &socket,
-        &advertisement(prefix),
-        rustix::net::SendFlags::empty(),
-        &to,
-    )
-    .with_context(|| format!("failed to send a router advertisement on {interface}"))?;
+    sendto(&socket, &advertisement(prefix), rustix::net::SendFlags::empty(), &to)
+        .with_context(|| format!("failed to send a router advertisement on {interface}"))?;
     Ok(())
 }
 
@@ -81,10 +76,7 @@ impl Router {
             }
             Ok(())
         });
-        Self {
-            stop: Some(stop),
-            thread: Some(thread),
-        }
+        Self { stop: Some(stop), thread: Some(thread) }
     }
 }
 

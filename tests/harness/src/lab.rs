@@ -121,16 +121,7 @@ impl Lab {
         let router = router.then(|| Router::start(network.hub(), BRIDGE, AUTOCONF_PREFIX));
         let dir = options.parent_dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
-        Ok(Self {
-            name,
-            dir,
-            options,
-            nodes: Vec::new(),
-            hubs,
-            network,
-            private,
-            router,
-        })
+        Ok(Self { name, dir, options, nodes: Vec::new(), hubs, network, private, router })
     }
 
     /// Directory of the lab, with one directory per node for state and logs.
@@ -277,11 +268,7 @@ impl Lab {
         let advertise = self.nodes[0].address().to_string();
         self.nodes[0].ctl(&[&["init", "--advertise-addr", &advertise], options].concat())?;
         for index in 1..managers + workers {
-            let role = if index < managers {
-                "manager"
-            } else {
-                "worker"
-            };
+            let role = if index < managers { "manager" } else { "worker" };
             self.join(index, role)?;
         }
         Ok(())

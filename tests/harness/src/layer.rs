@@ -30,10 +30,7 @@ impl Layer {
     pub fn pack(archive: &[u8]) -> Result<Self> {
         let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
         packed.write_all(archive)?;
-        Ok(Self {
-            diff_id: digest(archive),
-            packed: packed.finish()?,
-        })
+        Ok(Self { diff_id: digest(archive), packed: packed.finish()? })
     }
 
     /// The compressed archive.
@@ -51,10 +48,7 @@ pub struct LayerFiles {
 
 impl Default for LayerFiles {
     fn default() -> Self {
-        Self {
-            tar: Builder::new(Vec::new()),
-            dirs: BTreeSet::new(),
-        }
+        Self { tar: Builder::new(Vec::new()), dirs: BTreeSet::new() }
     }
 }
 
@@ -63,8 +57,7 @@ impl LayerFiles {
     pub fn add_links(&mut self) -> Result<()> {
         for name in MOVED {
             let mut header = header(EntryType::Symlink, 0o777, 0);
-            self.tar
-                .append_link(&mut header, name, format!("usr/{name}"))?;
+            self.tar.append_link(&mut header, name, format!("usr/{name}"))?;
         }
         Ok(())
     }

@@ -87,13 +87,8 @@ impl Machine {
     /// Creates a machine that is off, with its disk in `dir`.
     pub fn new(number: u8, system: &System, dir: &Path) -> Result<Self> {
         let name = format!("n{number}");
-        let machine = Self {
-            dir: dir.join(&name),
-            name,
-            number,
-            system: system.clone(),
-            emulator: None,
-        };
+        let machine =
+            Self { dir: dir.join(&name), name, number, system: system.clone(), emulator: None };
         std::fs::create_dir_all(&machine.dir)?;
         let mut create = system.tool("qemu-img");
         create.args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"]);
@@ -124,18 +119,11 @@ impl Machine {
 
     /// Powers on the machine without waiting until it has booted.
     pub fn power_on(&mut self) -> Result<()> {
-        let process = self
-            .emulator_command()
-            .spawn()
-            .context("failed to start QEMU")?;
+        let process = self.emulator_command().spawn().context("failed to start QEMU")?;
         let open = |name: &str| wait_for("QEMU", || Ok(Ok(Channel::open(&self.dir.join(name))?)));
         let monitor = open("monitor")?;
         monitor.request("qmp_capabilities", &json!({}), COMMAND_MAX)?;
-        self.emulator = Some(Emulator {
-            process,
-            monitor,
-            agent: open("agent")?,
-        });
+        self.emulator = Some(Emulator { process, monitor, agent: open("agent")? });
         Ok(())
     }
 
@@ -150,12 +138,7 @@ impl Machine {
         );
         let [program, board, accelerator, processor] = if self.system.is_arm {
             kernel_options += " console=ttyAMA0";
-            [
-                "qemu-system-aarch64",
-                "virt",
-                "tcg,thread=multi",
-                "cortex-a76",
-            ]
+            ["qemu-system-aarch64", "virt", "tcg,thread=multi", "cortex-a76"]
         } else if has_kvm() {
             ["qemu-system-x86_64", "q35", "kvm", "host"]
         } else {
@@ -173,18 +156,12 @@ impl Machine {
             .arg("-initrd")
             .arg(self.system.initrd())
             .args(["-append", &kernel_options])
-            .args([
-                "-drive",
-                &format!("if=virtio,file={}", self.disk().display()),
-            ])
+            .args(["-drive", &format!("if=virtio,file={}", self.disk().display())])
             .args(["-serial", &format!("file:{}", self.console().display())])
             .args(["-qmp", &format!("unix:{}", socket("monitor"))])
             .args(["-device", "virtio-serial", "-chardev"])
             .arg(format!("socket,id=agent,path={}", socket("agent")))
-            .args([
-                "-device",
-                "virtserialport,chardev=agent,name=org.qemu.guest_agent.0",
-            ])
+            .args(["-device", "virtserialport,chardev=agent,name=org.qemu.guest_agent.0"])
             .arg("-netdev")
             .arg(format!("tap,id=net,ifname={name},script=no,downscript=no"))
             .arg("-device")
@@ -209,10 +186,7 @@ impl Machine {
             let console = std::fs::read(self.console()).unwrap_or_default();
             let console = String::from_utf8_lossy(&console);
             let end: Vec<&str> = console.lines().rev().take(10).collect();
-            format!(
-                "{} does not boot; its console, last line first: {end:#?}",
-                self.name
-            )
+            format!("{} does not boot; its console, last line first: {end:#?}", self.name)
         })
     }
 
@@ -335,9 +309,7 @@ fn has_kvm() -> bool {
 fn clock_option() -> Option<String> {
     let processor = std::fs::read_to_string("/proc/cpuinfo").ok()?;
     // On x86, this is twice the frequency in MHz.
-    let line = processor
-        .lines()
-        .find(|line| line.starts_with("bogomips"))?;
+    let line = processor.lines().find(|line| line.starts_with("bogomips"))?;
     let bogomips: f64 = line.rsplit(' ').next()?.parse().ok()?;
     Some(format!(" tsc_early_khz={:.0}", bogomips * 500.0))
 }

@@ -180,10 +180,7 @@ impl Node {
             command.arg("cgroups");
         }
         if self.host.state_disk_mib.is_some() {
-            command
-                .arg("disk")
-                .arg(self.disk())
-                .arg(self.dir.join("state"));
+            command.arg("disk").arg(self.disk()).arg(self.dir.join("state"));
         }
         let mut process = command
             .stdin(Stdio::piped())
@@ -192,10 +189,7 @@ impl Node {
             .with_context(|| format!("starting {}", self.programs.node_init.display()))?;
         let stdin = process.stdin.take().context("its stdin was asked for")?;
         let stdout = BufReader::new(process.stdout.take().context("its stdout was asked for")?);
-        self.init = Some(Init {
-            process,
-            pipes: Mutex::new((stdin, stdout)),
-        });
+        self.init = Some(Init { process, pipes: Mutex::new((stdin, stdout)) });
         self.order("ping")?;
         Ok(())
     }
@@ -256,10 +250,7 @@ impl Node {
             "--insecure-registry".into(),
             Subnet::NODES.prefix(),
         ];
-        self.launch(
-            &self.programs.swarmd,
-            &[&args[..], &self.daemon_args].concat(),
-        )
+        self.launch(&self.programs.swarmd, &[&args[..], &self.daemon_args].concat())
     }
 
     /// Sends a signal to the daemon and waits until it exits.
@@ -275,19 +266,13 @@ impl Node {
     /// PIDs (in the node) of all processes with this program name.
     pub fn pids_of(&self, program: &str) -> Result<Vec<u32>> {
         let answer = self.order(&format!("pids\t{program}"))?;
-        answer
-            .split_whitespace()
-            .map(|pid| Ok(pid.parse()?))
-            .collect()
+        answer.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
     }
 
     /// PIDs (in the node) of the init processes of all containers.
     pub fn container_pids(&self) -> Result<Vec<u32>> {
         let answer = self.order("children\tswarm-shim")?;
-        answer
-            .split_whitespace()
-            .map(|pid| Ok(pid.parse()?))
-            .collect()
+        answer.split_whitespace().map(|pid| Ok(pid.parse()?)).collect()
     }
 
     /// Runs `swarmctl` on this node and returns its output.
@@ -295,20 +280,14 @@ impl Node {
     /// # Errors
     /// If the exit code is not 0; contains the error output.
     pub fn ctl(&self, args: &[&str]) -> Result<String> {
-        let output = self
-            .ctl_command(args)
-            .output()
-            .context("running swarmctl")?;
+        let output = self.ctl_command(args).output().context("running swarmctl")?;
         if !output.status.success() {
             bail!(
                 "swarmctl {} on {}: {}{}",
                 args.join(" "),
                 self.name,
                 String::from_utf8_lossy(&output.stderr).trim(),
-                output
-                    .status
-                    .code()
-                    .map_or_else(String::new, |code| format!(" (exit {code})")),
+                output.status.code().map_or_else(String::new, |code| format!(" (exit {code})")),
             );
         }
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -317,10 +296,7 @@ impl Node {
     /// A `swarmctl` command for this node that the caller can customize.
     pub fn ctl_command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.programs.swarmctl);
-        command
-            .arg("-H")
-            .arg(format!("unix://{}", self.socket().display()))
-            .args(args);
+        command.arg("-H").arg(format!("unix://{}", self.socket().display())).args(args);
         command.env_remove("SWARMCTL_HOST");
         command
     }
@@ -347,10 +323,7 @@ impl Node {
 
     /// CPU time of all current and past processes of the node.
     pub fn cpu_time(&self) -> Result<Duration> {
-        let path = format!(
-            "/sys/fs/cgroup/cpuacct/{}/cpuacct.usage",
-            self.cgroup_parent
-        );
+        let path = format!("/sys/fs/cgroup/cpuacct/{}/cpuacct.usage", self.cgroup_parent);
         let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
         Ok(Duration::from_nanos(text.trim().parse()?))
     }
@@ -368,21 +341,12 @@ impl Node {
 
     /// Sends a command to PID 1 and returns the response.
     fn order(&self, order: &str) -> Result<String> {
-        let init = self
-            .init
-            .as_ref()
-            .with_context(|| format!("{} is switched off", self.name))?;
-        let mut pipes = init
-            .pipes
-            .lock()
-            .expect("no code panics while it holds the lock");
+        let init = self.init.as_ref().with_context(|| format!("{} is switched off", self.name))?;
+        let mut pipes = init.pipes.lock().expect("no code panics while it holds the lock");
         writeln!(pipes.0, "{order}").context("sending a command to pid 1")?;
         pipes.0.flush()?;
         let mut answer = String::new();
-        pipes
-            .1
-            .read_line(&mut answer)
-            .context("reading the response of pid 1")?;
+        pipes.1.read_line(&mut answer).context("reading the response of pid 1")?;
         match answer.trim_end_matches('\n').split_once('\t') {
             Some(("ok", rest)) => Ok(rest.to_owned()),
             Some(("error", rest)) => bail!("{}: {order:?}: {rest}", self.name),

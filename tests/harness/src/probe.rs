@@ -91,11 +91,7 @@ impl Probe {
                 return Ok(Err(list));
             }
         }
-        Ok(if probes.len() == count {
-            Ok(probes)
-        } else {
-            Err(list)
-        })
+        Ok(if probes.len() == count { Ok(probes) } else { Err(list) })
     }
 
     /// The probe of a task on a given node.
@@ -118,8 +114,7 @@ impl Probe {
 
     /// Sends a DNS query, and repeats it over TCP if the response is truncated.
     pub fn resolve(&self, name: &str, of: RecordType) -> Result<Answer> {
-        self.within(|| resolve(name, of))
-            .with_context(|| format!("failed to resolve {name} {of}"))
+        self.within(|| resolve(name, of)).with_context(|| format!("failed to resolve {name} {of}"))
     }
 
     /// Sorted IPv4 and IPv6 addresses of a name; empty if it does not exist.
@@ -185,9 +180,7 @@ impl Probe {
         let (network, prefix) = subnet.split_once('/').context("NETWORK/PREFIX")?;
         let (network, prefix): (IpAddr, u32) = (network.parse()?, prefix.parse()?);
         let addresses = self.addresses()?;
-        let found = addresses
-            .iter()
-            .find(|(_, address, _)| is_in(*address, network, prefix));
+        let found = addresses.iter().find(|(_, address, _)| is_in(*address, network, prefix));
         let (_, address, _) =
             found.with_context(|| format!("{} has {addresses:?}, none in {subnet}", self.name))?;
         Ok(*address)
@@ -265,10 +258,7 @@ fn resolve(name: &str, of: RecordType) -> Result<Answer> {
         stream.read_exact(&mut packet)?;
         reply = Message::from_vec(&packet)?;
     }
-    ensure!(
-        reply.metadata.id == query.metadata.id,
-        "a response to another query"
-    );
+    ensure!(reply.metadata.id == query.metadata.id, "a response to another query");
     let mut data = Vec::new();
     for record in &reply.answers {
         data.push(match &record.data {
@@ -279,10 +269,7 @@ fn resolve(name: &str, of: RecordType) -> Result<Answer> {
         });
     }
     data.sort();
-    Ok(Answer {
-        code: reply.metadata.response_code,
-        data,
-    })
+    Ok(Answer { code: reply.metadata.response_code, data })
 }
 
 /// Sends a datagram to the example service from the calling thread's network namespace, and returns
@@ -306,10 +293,6 @@ pub fn whoami_udp(address: SocketAddr) -> Result<BTreeMap<String, String>> {
 /// Parses the `name=value` pairs in a response of the example service.
 #[must_use]
 pub fn whoami(text: &str) -> BTreeMap<String, String> {
-    let words = text
-        .split_whitespace()
-        .filter_map(|word| word.split_once('='));
-    words
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
+    let words = text.split_whitespace().filter_map(|word| word.split_once('='));
+    words.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }

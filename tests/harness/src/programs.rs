@@ -24,11 +24,7 @@ impl Programs {
     pub fn in_dir(dir: &Path) -> Result<Self> {
         let find = |name: &str| {
             let path = dir.join(name);
-            if path.is_file() {
-                Ok(path)
-            } else {
-                bail!("{} is not built", path.display())
-            }
+            if path.is_file() { Ok(path) } else { bail!("{} is not built", path.display()) }
         };
         Ok(Self {
             swarmd: find("swarmd")?,
@@ -46,10 +42,7 @@ impl Programs {
         }
         let exe = std::env::current_exe().context("looking for the programs next to the test")?;
         // target/<triple>/<profile>/deps/<test>
-        let dir = exe
-            .ancestors()
-            .nth(2)
-            .context("a test lies in a target directory")?;
+        let dir = exe.ancestors().nth(2).context("a test lies in a target directory")?;
         Self::in_dir(dir)
     }
 }

@@ -28,10 +28,7 @@ impl LabRegistry {
     /// ignored.
     pub fn start(lab: &Lab, settings: Settings) -> Result<Self> {
         let [address, _] = lab.outside_addresses();
-        let settings = Settings {
-            listen: SocketAddr::new(address, PORT),
-            ..settings
-        };
+        let settings = Settings { listen: SocketAddr::new(address, PORT), ..settings };
         let (started, starting) = mpsc::sync_channel(1);
         let (stop, stopped) = oneshot::channel();
         let thread = lab.stay_outside(move || {
@@ -48,9 +45,7 @@ impl LabRegistry {
             });
             Ok(())
         });
-        let registry = starting
-            .recv()
-            .context("the thread of the registry ended")?;
+        let registry = starting.recv().context("the thread of the registry ended")?;
         Ok(Self {
             registry: registry.context("starting the registry")?,
             stop: Some(stop),

@@ -18,14 +18,8 @@ fn lab(host: HostOptions) -> Option<Lab> {
         return None;
     };
     // The example service replaces the daemon: it listens on a port and exits on SIGTERM.
-    let programs = Programs {
-        swarmd: programs.web.clone(),
-        ..programs
-    };
-    let options = LabOptions {
-        host,
-        ..LabOptions::new(programs)
-    };
+    let programs = Programs { swarmd: programs.web.clone(), ..programs };
+    let options = LabOptions { host, ..LabOptions::new(programs) };
     Some(Lab::new(options).unwrap())
 }
 
@@ -50,10 +44,7 @@ fn lab_removes_all_resources() {
     }
 
     lab.node(0).plug(false).unwrap();
-    assert!(
-        page(&lab, 0).is_err(),
-        "a disconnected machine does not respond"
-    );
+    assert!(page(&lab, 0).is_err(), "a disconnected machine does not respond");
     lab.node(0).plug(true).unwrap();
     eventually("the machine to be reachable", || Ok(page(&lab, 0).is_ok())).unwrap();
 
@@ -61,38 +52,26 @@ fn lab_removes_all_resources() {
     assert!(lab.node(0).memory_kib(pid).unwrap() > 0);
     lab.node(0).stop_daemon(15).unwrap();
     assert!(lab.node(0).pids_of("web").unwrap().is_empty());
-    assert!(
-        lab.node(0).stop_daemon(15).is_err(),
-        "the process no longer exists"
-    );
+    assert!(lab.node(0).stop_daemon(15).is_err(), "the process no longer exists");
 
     lab.node_mut(1).power_off();
     assert!(page(&lab, 1).is_err());
     assert!(lab.node(1).pids_of("web").is_err(), "it is off");
     lab.node_mut(1).power_on().unwrap();
     lab.node(1).launch_daemon().unwrap();
-    eventually("the machine to be reachable again", || {
-        Ok(page(&lab, 1).is_ok())
-    })
-    .unwrap();
+    eventually("the machine to be reachable again", || Ok(page(&lab, 1).is_ok())).unwrap();
 
     let namespaces = lab.namespaces();
     drop(lab);
     assert!(!dir.exists());
     for namespace in namespaces {
-        assert!(
-            !Path::new("/run/netns").join(&namespace).exists(),
-            "{namespace} is left"
-        );
+        assert!(!Path::new("/run/netns").join(&namespace).exists(), "{namespace} is left");
     }
 }
 
 #[test]
 fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
-    let Some(mut lab) = lab(HostOptions {
-        systemd_cgroups: true,
-        ..HostOptions::default()
-    }) else {
+    let Some(mut lab) = lab(HostOptions { systemd_cgroups: true, ..HostOptions::default() }) else {
         return;
     };
     lab.add_node().unwrap();
@@ -100,12 +79,7 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
     let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap();
     let cgroups: Vec<&str> = mounts
         .lines()
-        .filter(|line| {
-            line.split(' ')
-                .nth(4)
-                .unwrap()
-                .starts_with("/sys/fs/cgroup")
-        })
+        .filter(|line| line.split(' ').nth(4).unwrap().starts_with("/sys/fs/cgroup"))
         .collect();
     assert!(!cgroups.is_empty(), "{mounts}");
     for mount in &cgroups {
@@ -121,10 +95,7 @@ fn systemd_cgroups_are_mounted_like_systemd_mounts_them() {
 
 #[test]
 fn ipv6_autoconf_configures_address_and_default_route() {
-    let Some(mut lab) = lab(HostOptions {
-        ipv6_autoconf: true,
-        ..HostOptions::default()
-    }) else {
+    let Some(mut lab) = lab(HostOptions { ipv6_autoconf: true, ..HostOptions::default() }) else {
         return;
     };
     lab.add_node().unwrap();
@@ -135,11 +106,7 @@ fn ipv6_autoconf_configures_address_and_default_route() {
             Ok(String::from_utf8(output.stdout)?)
         })
     };
-    eventually(
-        "a default route",
-        || Ok(route("eth0")?.contains("proto ra")),
-    )
-    .unwrap();
+    eventually("a default route", || Ok(route("eth0")?.contains("proto ra"))).unwrap();
     let output = lab.node(0).inside(|| {
         let words = ["-6", "addr", "show", "dev", "eth0", "scope", "global"];
         Ok(Command::new("ip").args(words).output()?)
@@ -159,8 +126,7 @@ fn ipv6_autoconf_configures_address_and_default_route() {
     }
     let prefix = Ipv6Addr::new(0xfd66, 0, 0, 0, 0, 0, 0, 0);
     eventually("a route through a0", || {
-        lab.node(0)
-            .inside(|| ipv6::send_router_advertisement("b0", prefix))?;
+        lab.node(0).inside(|| ipv6::send_router_advertisement("b0", prefix))?;
         Ok(route("a0")?.contains("proto ra"))
     })
     .unwrap();
@@ -168,10 +134,8 @@ fn ipv6_autoconf_configures_address_and_default_route() {
 
 #[test]
 fn private_network_is_reachable_through_first_node_only() {
-    let Some(mut lab) = lab(HostOptions {
-        second_interface: true,
-        ..HostOptions::default()
-    }) else {
+    let Some(mut lab) = lab(HostOptions { second_interface: true, ..HostOptions::default() })
+    else {
         return;
     };
     lab.add_node().unwrap();
@@ -182,17 +146,12 @@ fn private_network_is_reachable_through_first_node_only() {
         for node in lab.nodes() {
             node.inside(|| connect(target)).unwrap();
         }
-        assert!(
-            lab.outside(|| connect(target)).is_err(),
-            "no forwarding yet"
-        );
+        assert!(lab.outside(|| connect(target)).is_err(), "no forwarding yet");
         let file = match address {
             IpAddr::V4(_) => "/proc/sys/net/ipv4/ip_forward",
             IpAddr::V6(_) => "/proc/sys/net/ipv6/conf/all/forwarding",
         };
-        lab.node(0)
-            .inside(|| Ok(std::fs::write(file, "1")?))
-            .unwrap();
+        lab.node(0).inside(|| Ok(std::fs::write(file, "1")?)).unwrap();
         lab.outside(|| connect(target)).unwrap();
     }
 }
@@ -204,10 +163,8 @@ fn connect(target: SocketAddr) -> anyhow::Result<()> {
 
 #[test]
 fn state_disk_has_fixed_size_and_survives_power_off() {
-    let Some(mut lab) = lab(HostOptions {
-        state_disk_mib: Some(16),
-        ..HostOptions::default()
-    }) else {
+    let Some(mut lab) = lab(HostOptions { state_disk_mib: Some(16), ..HostOptions::default() })
+    else {
         return;
     };
     lab.add_node().unwrap();

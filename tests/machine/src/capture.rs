@@ -68,19 +68,13 @@ impl Capture {
         let socket = rustix::net::socket_with(family, kind, flags, all);
         let socket = socket.context("opening a packet socket")?;
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES)?;
-        let shared = Arc::new(Shared {
-            socket,
-            frames: Mutex::default(),
-            is_over: AtomicBool::new(false),
-        });
+        let shared =
+            Arc::new(Shared { socket, frames: Mutex::default(), is_over: AtomicBool::new(false) });
         let thread = {
             let shared = Arc::clone(&shared);
             std::thread::spawn(move || shared.run())
         };
-        Ok(Self {
-            shared,
-            thread: Some(thread),
-        })
+        Ok(Self { shared, thread: Some(thread) })
     }
 
     /// All frames so far.
@@ -90,10 +84,7 @@ impl Capture {
 
     /// Number of frames that contain a text.
     pub fn holding(&self, text: &str) -> usize {
-        self.frames()
-            .iter()
-            .filter(|frame| frame.holds(text.as_bytes()))
-            .count()
+        self.frames().iter().filter(|frame| frame.holds(text.as_bytes())).count()
     }
 
     /// Distinct source addresses of matching datagrams to a port.
@@ -143,23 +134,14 @@ impl Shared {
     /// Empties the kernel's buffer from time to time.
     fn run(&self) {
         while !self.is_over.load(Ordering::Relaxed) {
-            let timeout = Timespec {
-                tv_sec: 0,
-                tv_nsec: LOOK_EVERY_NS,
-            };
+            let timeout = Timespec { tv_sec: 0, tv_nsec: LOOK_EVERY_NS };
             // The following read reports errors.
-            let _ = poll(
-                &mut [PollFd::new(&self.socket, PollFlags::IN)],
-                Some(&timeout),
-            );
+            let _ = poll(&mut [PollFd::new(&self.socket, PollFlags::IN)], Some(&timeout));
             drop(self.receive());
         }
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "frames have timestamps for analysis"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "frames have timestamps for analysis")]
     fn receive(&self) -> MutexGuard<'_, Vec<Frame>> {
         let mut frames = self.frames.lock().unwrap_or_else(PoisonError::into_inner);
         let mut buffer = vec![0; FRAME_BYTES_MAX];
@@ -167,10 +149,7 @@ impl Shared {
             rustix::net::recv(&self.socket, &mut buffer[..], RecvFlags::empty())
         {
             let at = SystemTime::now().duration_since(UNIX_EPOCH);
-            frames.push(Frame {
-                at: at.unwrap_or_default(),
-                bytes: buffer[..length].to_vec(),
-            });
+            frames.push(Frame { at: at.unwrap_or_default(), bytes: buffer[..length].to_vec() });
         }
         frames
     }
@@ -185,14 +164,9 @@ impl Frame {
     /// The UDP datagram in the frame, if it uses IPv4.
     pub fn datagram(&self) -> Option<Datagram<'_>> {
         const UDP: u8 = 17;
-        let packet = self
-            .bytes
-            .get(14..)
-            .filter(|_| self.bytes[12..14] == [0x08, 0x00])?;
+        let packet = self.bytes.get(14..).filter(|_| self.bytes[12..14] == [0x08, 0x00])?;
         let header = usize::from(packet.first()? & 0x0f) * 4;
-        let (ip, rest) = packet
-            .split_at_checked(header)
-            .filter(|(ip, _)| ip.len() >= 20)?;
+        let (ip, rest) = packet.split_at_checked(header).filter(|(ip, _)| ip.len() >= 20)?;
         let (udp, content) = rest.split_first_chunk::<8>().filter(|_| ip[9] == UDP)?;
         Some(Datagram {
             from: Ipv4Addr::new(ip[12], ip[13], ip[14], ip[15]),

@@ -23,9 +23,8 @@ pub use wait::{TIMEOUT, eventually, uninterrupted, until, wait_for, with_timeout
 /// # Errors
 /// If the exit code is not 0; contains the error output.
 pub fn run(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("failed to run {:?}", command.get_program()))?;
+    let output =
+        command.output().with_context(|| format!("failed to run {:?}", command.get_program()))?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr);
         bail!("{command:?}: {}", stderr.trim());

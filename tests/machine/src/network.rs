@@ -105,10 +105,7 @@ impl Network {
         hub.ip(&format!("link add {BRIDGE} type bridge forward_delay 0"))?;
         subnet.configure(&hub, BRIDGE, HUB)?;
         if subnet == Subnet::NODES {
-            hub.ip(&format!(
-                "addr add {}/24 dev {BRIDGE}",
-                Subnet::dns_server()
-            ))?;
+            hub.ip(&format!("addr add {}/24 dev {BRIDGE}", Subnet::dns_server()))?;
         }
         Ok(Self { subnet, hub })
     }
@@ -121,11 +118,8 @@ impl Network {
     /// Connects a new interface of a machine.
     pub fn connect(&self, machine: &Namespace, interface: &str, number: u8) -> Result<()> {
         let path = machine.path();
-        self.hub.ip(&format!(
-            "link add v{number} type veth peer name {interface} netns {path}"
-        ))?;
-        self.hub
-            .ip(&format!("link set v{number} master {BRIDGE} up"))?;
+        self.hub.ip(&format!("link add v{number} type veth peer name {interface} netns {path}"))?;
+        self.hub.ip(&format!("link set v{number} master {BRIDGE} up"))?;
         self.subnet.configure(machine, interface, number)?;
         self.subnet.route_remote(machine)
     }

@@ -38,9 +38,7 @@ pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<Result<T, String
 
 /// Waits until `look` returns true.
 pub fn eventually(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result<()> {
-    wait_for(what, || {
-        Ok(look()?.then_some(()).ok_or("not yet".to_owned()))
-    })
+    wait_for(what, || Ok(look()?.then_some(()).ok_or("not yet".to_owned())))
 }
 
 /// Repeats a system call that a signal interrupts. The end of any child process can interrupt a read from

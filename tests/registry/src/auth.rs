@@ -187,9 +187,7 @@ impl Exchange<'_> {
             }
             "password" => {
                 let name = value(parameters, "username");
-                let is_correct = self
-                    .settings
-                    .is_password(name, value(parameters, "password"));
+                let is_correct = self.settings.is_password(name, value(parameters, "password"));
                 is_correct.then(|| name.to_owned())
             }
             _ if self.request.method == Method::GET && !self.request.has_credentials() => {

@@ -25,11 +25,7 @@ pub(crate) struct Exchange<'a> {
 impl Exchange<'_> {
     /// The URL of this host as the client named it.
     pub(crate) fn origin(&self) -> String {
-        let scheme = if self.settings.tls.is_some() {
-            "https"
-        } else {
-            "http"
-        };
+        let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.request.header("host"))
     }
 
@@ -143,9 +139,7 @@ impl Exchange<'_> {
         let mut blobs = list("layers");
         blobs.extend(document.get("config").cloned());
         let is_blob = |digest: &String| {
-            digest
-                .parse::<Digest>()
-                .is_ok_and(|digest| repository.blobs.contains_key(&digest))
+            digest.parse::<Digest>().is_ok_and(|digest| repository.blobs.contains_key(&digest))
         };
         let missing_blob = blobs.iter().map(digest).find(|digest| !is_blob(digest));
         let mut images = list("manifests").into_iter().map(|entry| digest(&entry));
@@ -157,10 +151,7 @@ impl Exchange<'_> {
         let reference = &self.request.reference;
         let digest = Digest::of(&self.body).to_string();
         if reference.contains(':') && *reference != digest {
-            return invalid(
-                "DIGEST_INVALID",
-                "provided digest did not match uploaded content",
-            );
+            return invalid("DIGEST_INVALID", "provided digest did not match uploaded content");
         }
         let content = &mut self.data.content;
         content.add_manifest(name, reference, media_type, self.body.clone());
@@ -176,10 +167,7 @@ impl Exchange<'_> {
             if self.request.endpoint == Endpoint::Storage {
                 return content.blob(&digest);
             }
-            content
-                .existing(&self.request.repository)?
-                .blobs
-                .get(&digest)
+            content.existing(&self.request.repository)?.blobs.get(&digest)
         });
         let Some(blob) = blob else {
             return self.unknown();
@@ -209,11 +197,7 @@ impl Exchange<'_> {
         if self.effects.iter().any(ignored) {
             return None;
         }
-        let (start, last) = self
-            .request
-            .header("range")
-            .strip_prefix("bytes=")?
-            .split_once('-')?;
+        let (start, last) = self.request.header("range").strip_prefix("bytes=")?.split_once('-')?;
         let last: Option<usize> = last.parse().ok();
         let end = last.map_or(size, |last| size.min(last.saturating_add(1)));
         Some((start.parse().ok()?, end))

@@ -173,13 +173,8 @@ impl Fault {
 
     /// The effects on this request, which counts for `skip` and `times`.
     pub(crate) fn effects(&mut self, request: &Request) -> &[Effect] {
-        let is_match = self
-            .endpoint
-            .is_none_or(|endpoint| endpoint == request.endpoint)
-            && self
-                .method
-                .as_ref()
-                .is_none_or(|method| *method == request.method)
+        let is_match = self.endpoint.is_none_or(|endpoint| endpoint == request.endpoint)
+            && self.method.as_ref().is_none_or(|method| *method == request.method)
             && matches(&self.repository, &request.repository)
             && matches(&self.reference, &request.reference);
         if !is_match || self.times == 0 {
@@ -210,11 +205,7 @@ pub(crate) fn apply(
     effects: &[Effect],
     method: &Method,
 ) -> http::Response<Body> {
-    let Response {
-        status,
-        mut headers,
-        body: mut bytes,
-    } = response;
+    let Response { status, mut headers, body: mut bytes } = response;
     for effect in effects {
         match effect {
             Effect::NoField(name) => bytes = without_field(bytes, name),

@@ -14,11 +14,7 @@ use crate::content::Content;
 /// Stores all images of a layout and returns the digest of the first one, which gets the tag.
 pub(crate) fn load(content: &mut Content, name: &str, path: &Path) -> Result<Digest> {
     let (repository, tag) = name.split_once(':').unwrap_or((name, "latest"));
-    let files = if path.is_dir() {
-        directory(path)
-    } else {
-        archive(path)
-    };
+    let files = if path.is_dir() { directory(path) } else { archive(path) };
     let files = files.with_context(|| format!("failed to read {}", path.display()))?;
     let index = files.get("index.json");
     let index = index.with_context(|| format!("{} has no index.json", path.display()))?;
@@ -59,9 +55,7 @@ fn add(
         content.repository(repository).add_blob(blob.clone());
     }
     let media_type = entry["mediaType"].as_str().unwrap_or_default();
-    let digest = content
-        .repository(repository)
-        .add_untagged(media_type, manifest.clone());
+    let digest = content.repository(repository).add_untagged(media_type, manifest.clone());
     Ok(Some(digest))
 }
 

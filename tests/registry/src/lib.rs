@@ -89,11 +89,7 @@ impl Registry {
     /// Starts a registry in the current runtime.
     pub async fn start(settings: Settings) -> io::Result<Self> {
         let (state, addr, listeners) = server::start(settings).await?;
-        Ok(Self {
-            state,
-            addr,
-            _listeners: listeners,
-        })
+        Ok(Self { state, addr, _listeners: listeners })
     }
 
     /// The address of the registry.
@@ -115,8 +111,7 @@ impl Registry {
     pub fn push(&self, repository: &str, tag: &str, image: &TestImage) -> Digest {
         let mut data = self.state.lock();
         let (manifest, media_type) = image.store(data.content.repository(repository));
-        data.content
-            .add_manifest(repository, tag, media_type, manifest)
+        data.content.add_manifest(repository, tag, media_type, manifest)
     }
 
     /// Stores an index of these images and returns its digest. An OCI index starts with an
@@ -124,8 +119,7 @@ impl Registry {
     pub fn push_index(&self, repository: &str, tag: &str, images: &[TestImage]) -> Digest {
         let mut data = self.state.lock();
         let (index, media_type) = image::store_index(images, data.content.repository(repository));
-        data.content
-            .add_manifest(repository, tag, media_type, index)
+        data.content.add_manifest(repository, tag, media_type, index)
     }
 
     /// Stores any document as a manifest and returns its digest.
@@ -137,8 +131,7 @@ impl Registry {
         document: impl Into<Bytes>,
     ) -> Digest {
         let mut data = self.state.lock();
-        data.content
-            .add_manifest(repository, tag, media_type, document.into())
+        data.content.add_manifest(repository, tag, media_type, document.into())
     }
 
     /// Stores a blob and returns its digest.
@@ -164,11 +157,7 @@ impl Registry {
     /// The content of a blob.
     pub fn blob(&self, repository: &str, digest: &Digest) -> Option<Bytes> {
         let mut data = self.state.lock();
-        data.content
-            .repository(repository)
-            .blobs
-            .get(digest)
-            .cloned()
+        data.content.repository(repository).blobs.get(digest).cloned()
     }
 
     /// All requests since the start, in order of arrival.

@@ -76,10 +76,7 @@ fn settings(options: Options) -> Result<Settings> {
     };
     let tls = match (&options.certificate, &options.key) {
         (Some(certificate), Some(key)) => Some(Tls {
-            identity: Identity {
-                certificate: read(certificate)?,
-                key: read(key)?,
-            },
+            identity: Identity { certificate: read(certificate)?, key: read(key)? },
             client_ca: options.client_ca.as_ref().map(read).transpose()?,
         }),
         _http => None,

@@ -67,9 +67,7 @@ impl Request {
 
     pub fn parameters(&self) -> Vec<(String, String)> {
         let query = self.path.split_once('?').map_or("", |(_, query)| query);
-        form_urlencoded::parse(query.as_bytes())
-            .into_owned()
-            .collect()
+        form_urlencoded::parse(query.as_bytes()).into_owned().collect()
     }
 
     /// The value of a header; empty if it is missing or not ASCII.

@@ -15,11 +15,7 @@ pub(crate) struct Response {
 
 impl Response {
     pub(crate) fn new(status: StatusCode, body: impl Into<Bytes>) -> Self {
-        Self {
-            status,
-            headers: HeaderMap::new(),
-            body: body.into(),
-        }
+        Self { status, headers: HeaderMap::new(), body: body.into() }
     }
 
     pub(crate) fn json(body: &Value) -> Self {
@@ -28,10 +24,7 @@ impl Response {
 
     pub(crate) fn error(status: StatusCode, code: &str, message: &str) -> Self {
         let errors = json!({ "errors": [{ "code": code, "message": message }] });
-        Self {
-            status,
-            ..Self::json(&errors)
-        }
+        Self { status, ..Self::json(&errors) }
     }
 
     /// Adds a header, unless the value contains characters that headers cannot contain.

@@ -38,26 +38,14 @@ pub(crate) struct State {
 pub(crate) async fn start(
     mut settings: Settings,
 ) -> io::Result<(Arc<State>, SocketAddr, JoinSet<()>)> {
-    let tls = settings
-        .tls
-        .as_ref()
-        .map(|tls| tls.acceptor())
-        .transpose()?;
+    let tls = settings.tls.as_ref().map(|tls| tls.acceptor()).transpose()?;
     let registry = TcpListener::bind(settings.listen).await?;
-    let storage_addr = settings
-        .storage
-        .unwrap_or_else(|| (settings.listen.ip(), 0).into());
+    let storage_addr = settings.storage.unwrap_or_else(|| (settings.listen.ip(), 0).into());
     let storage = TcpListener::bind(storage_addr).await?;
     let addr = registry.local_addr()?;
-    let data = Data {
-        faults: std::mem::take(&mut settings.faults),
-        ..Data::default()
-    };
-    let state = Arc::new(State {
-        settings,
-        storage: storage.local_addr()?,
-        data: Mutex::new(data),
-    });
+    let data = Data { faults: std::mem::take(&mut settings.faults), ..Data::default() };
+    let state =
+        Arc::new(State { settings, storage: storage.local_addr()?, data: Mutex::new(data) });
     let mut listeners = JoinSet::new();
     listeners.spawn(accept(state.clone(), registry, tls.clone(), false));
     listeners.spawn(accept(state.clone(), storage, tls, true));
@@ -148,11 +136,8 @@ impl State {
     /// Records a request; returns its number and the effects of faults on it.
     fn record(&self, request: &Request) -> (usize, Vec<Effect>) {
         let mut data = self.lock();
-        let effects = data
-            .faults
-            .iter_mut()
-            .flat_map(|fault| fault.effects(request).to_vec())
-            .collect();
+        let effects =
+            data.faults.iter_mut().flat_map(|fault| fault.effects(request).to_vec()).collect();
         data.requests.push(request.clone());
         (data.requests.len() - 1, effects)
     }
@@ -177,11 +162,7 @@ impl State {
                 _other => {}
             }
         }
-        let scheme = if self.settings.tls.is_some() {
-            "https"
-        } else {
-            "http"
-        };
+        let scheme = if self.settings.tls.is_some() { "https" } else { "http" };
         Exchange {
             settings: &self.settings,
             storage: &format!("{scheme}://{}", self.storage),

@@ -39,10 +39,7 @@ impl Identity {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("the system has random numbers");
         let certificate = params.self_signed(&key).expect("the parameters are valid");
-        Self {
-            certificate: certificate.pem(),
-            key: key.serialize_pem(),
-        }
+        Self { certificate: certificate.pem(), key: key.serialize_pem() }
     }
 }
 
@@ -58,9 +55,7 @@ impl Authority {
     pub fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params
-            .distinguished_name
-            .push(DnType::CommonName, "test CA");
+        params.distinguished_name.push(DnType::CommonName, "test CA");
         let key = KeyPair::generate().expect("the system has random numbers");
         Self(CertifiedIssuer::self_signed(params, key).expect("the parameters are valid"))
     }

@@ -48,8 +48,7 @@ impl Tokens {
         self.count += 1;
         let name = format!("access-{}", self.count);
         let expires = Instant::now() + lifetime;
-        self.access
-            .insert(name.clone(), AccessToken { actions, expires });
+        self.access.insert(name.clone(), AccessToken { actions, expires });
         name
     }
 
@@ -58,9 +57,7 @@ impl Tokens {
     }
 
     fn valid(&self, token: &str) -> Option<&AccessToken> {
-        self.access
-            .get(token)
-            .filter(|token| token.expires > Instant::now())
+        self.access.get(token).filter(|token| token.expires > Instant::now())
     }
 
     /// Whether a token permits `action` in `repository`.

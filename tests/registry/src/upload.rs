@@ -27,10 +27,7 @@ impl Exchange<'_> {
         }
         let start = |range: &HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse().ok();
         let range = self.request.headers.get(CONTENT_RANGE);
-        if range
-            .and_then(start)
-            .is_some_and(|start: usize| start != received.len())
-        {
+        if range.and_then(start).is_some_and(|start: usize| start != received.len()) {
             return self.progress(StatusCode::RANGE_NOT_SATISFIABLE);
         }
         match self.request.method {
@@ -72,13 +69,7 @@ impl Exchange<'_> {
         if scheme == "bearer" && !self.data.tokens.permits(token, &from, "pull") {
             return None;
         }
-        let blob = self
-            .data
-            .content
-            .existing(&from)?
-            .blobs
-            .get(&digest)?
-            .clone();
+        let blob = self.data.content.existing(&from)?.blobs.get(&digest)?.clone();
         let repository = self.data.content.repository(&self.request.repository);
         Some(repository.add_blob(blob))
     }

@@ -1,9 +1,6 @@
 //! The registry as clients see it, with plain HTTP requests.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot continue should stop"
-)]
+#![expect(clippy::unwrap_used, reason = "a test that cannot continue should stop")]
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode};
@@ -118,10 +115,7 @@ async fn images_can_be_pushed() {
     assert_eq!(created.status, StatusCode::CREATED);
     assert_eq!(registry.blob("new", &digest).unwrap(), "0123456789");
 
-    let mount = format!(
-        "{}/v2/other/blobs/uploads/?mount={digest}&from=new",
-        registry.host()
-    );
+    let mount = format!("{}/v2/other/blobs/uploads/?mount={digest}&from=new", registry.host());
     let mounted = send(Method::POST, &mount, &[], "").await.unwrap();
     assert_eq!(mounted.status, StatusCode::CREATED);
     assert!(registry.blob("other", &digest).is_some());
@@ -134,10 +128,7 @@ async fn images_can_be_pushed() {
     let headers = [("content-type", manifest::OCI_MANIFEST)];
     let created = send(Method::PUT, &tag, &headers, document.to_string());
     assert_eq!(created.await.unwrap().status, StatusCode::CREATED);
-    assert_eq!(
-        registry.manifest("new", "latest").unwrap().1,
-        document.to_string()
-    );
+    assert_eq!(registry.manifest("new", "latest").unwrap().1, document.to_string());
     document["layers"][0]["digest"] = Digest::of(b"missing").to_string().into();
     let refused = send(Method::PUT, &tag, &headers, document.to_string());
     let refused = refused.await.unwrap().json();
@@ -212,19 +203,10 @@ async fn faults_affect_the_selected_requests() {
     assert_eq!(refused.header("retry-after"), "3");
     assert_eq!(get(&url, &[]).await.body.unwrap(), content);
 
-    let broken = [
-        "cut=70000",
-        "short",
-        "long",
-        "flip",
-        "no-header=content-length cut=7",
-    ];
+    let broken = ["cut=70000", "short", "long", "flip", "no-header=content-length cut=7"];
     for fault in broken {
         registry.add_fault(&format!("{fault} times=1 repo=a*"));
-        assert!(
-            get(&url, &[]).await.body.is_none_or(|body| body != content),
-            "{fault}"
-        );
+        assert!(get(&url, &[]).await.body.is_none_or(|body| body != content), "{fault}");
     }
     registry.add_fault("reset times=1");
     assert!(send(Method::GET, &url, &[], "").await.is_err());
@@ -233,17 +215,10 @@ async fn faults_affect_the_selected_requests() {
     assert_eq!(redirect.status, StatusCode::TEMPORARY_REDIRECT);
     let target = redirect.header("location");
     assert_eq!(get(target, &[]).await.body.unwrap(), content);
-    assert_eq!(
-        get(target, &[("authorization", "x")]).await.status,
-        StatusCode::BAD_REQUEST
-    );
+    assert_eq!(get(target, &[("authorization", "x")]).await.status, StatusCode::BAD_REQUEST);
     let last = registry.requests().pop().unwrap();
     assert!(last.endpoint == Endpoint::Storage && last.has_credentials());
-    assert!(
-        "status=x on=blob"
-            .parse::<swarm_test_registry::Fault>()
-            .is_err()
-    );
+    assert!("status=x on=blob".parse::<swarm_test_registry::Fault>().is_err());
 }
 
 #[tokio::test]
@@ -274,11 +249,7 @@ async fn archives_can_be_served() {
         assert_eq!(registry.add_layout(name, path).unwrap(), digest);
         let repository = &name[..1];
         assert_eq!(registry.manifest(repository, "1").unwrap().1, document);
-        let config = fields["config"]["digest"]
-            .as_str()
-            .unwrap()
-            .parse()
-            .unwrap();
+        let config = fields["config"]["digest"].as_str().unwrap().parse().unwrap();
         assert!(registry.blob(repository, &config).is_some());
     }
 }

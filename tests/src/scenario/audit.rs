@@ -17,10 +17,7 @@ impl Audit {
     /// # Panics
     /// If it does not.
     pub fn check_plan(planner: &str, actions: &[Action], state: &State) {
-        assert!(
-            !actions.is_empty() && actions.len() <= TRANSACTION_ACTIONS_MAX,
-            "{planner}"
-        );
+        assert!(!actions.is_empty() && actions.len() <= TRANSACTION_ACTIONS_MAX, "{planner}");
         for action in actions {
             let allowed = match action {
                 Action::Create(Object::Task(task)) => {
@@ -35,10 +32,7 @@ impl Audit {
                 Action::Rollout { .. } => matches!(planner, "orchestrator" | "results"),
                 Action::Scale { .. } => planner == "autoscaler",
                 Action::Update(Object::Service(_)) => {
-                    matches!(
-                        planner,
-                        "orchestrator" | "job starter" | "rebalancer" | "error rates"
-                    )
+                    matches!(planner, "orchestrator" | "job starter" | "rebalancer" | "error rates")
                 }
                 Action::TaskAssign { status, .. } => {
                     planner == "scheduler" && status.state.owner() == Owner::Scheduler
@@ -47,10 +41,7 @@ impl Audit {
                     let stored = state.task(*task).map(|task| task.status.state);
                     may_report(planner, stored, status.state)
                 }
-                Action::Remove {
-                    id: store::ObjectId::Task(_),
-                    ..
-                } => planner == "reaper",
+                Action::Remove { id: store::ObjectId::Task(_), .. } => planner == "reaper",
                 Action::TaskAllocate { status, .. } => {
                     planner == "allocator" && status.state.owner() == Owner::Allocator
                 }
@@ -61,10 +52,7 @@ impl Audit {
                     matches!(planner, "gossip keys" | "volume mover")
                 }
                 Action::Update(Object::Secret(_)) => planner == "version reaper",
-                Action::Remove {
-                    id: store::ObjectId::Stack(_),
-                    ..
-                } => planner == "stack reaper",
+                Action::Remove { id: store::ObjectId::Stack(_), .. } => planner == "stack reaper",
                 Action::Create(_)
                 | Action::Update(_)
                 | Action::Remove { .. }
@@ -85,18 +73,9 @@ impl Audit {
     pub fn check_change(change: &Change, state: &State) {
         match (&change.old, &change.new) {
             (Some(Object::Task(old)), Some(Object::Task(new))) => {
-                assert!(
-                    new.status.state >= old.status.state,
-                    "backwards: {old:?} → {new:?}"
-                );
-                assert!(
-                    new.desired_state >= old.desired_state,
-                    "backwards: {old:?} → {new:?}"
-                );
-                assert!(
-                    old.node_id.is_none() || new.node_id == old.node_id,
-                    "moved: {new:?}"
-                );
+                assert!(new.status.state >= old.status.state, "backwards: {old:?} → {new:?}");
+                assert!(new.desired_state >= old.desired_state, "backwards: {old:?} → {new:?}");
+                assert!(old.node_id.is_none() || new.node_id == old.node_id, "moved: {new:?}");
             }
             (Some(Object::Task(old)), None) => {
                 let lost = old.node_id.is_some_and(|node| state.node(node).is_none());
@@ -112,14 +91,8 @@ impl Audit {
     #[must_use]
     pub fn overcommitted(state: &State) -> Vec<NodeId> {
         let exceeds = |node: &types::Node| {
-            let has = node
-                .description
-                .as_ref()
-                .map(|d| d.resources.clone())
-                .unwrap_or_default();
-            let holders = state
-                .tasks_on_node(node.id)
-                .filter(|task| task.holds_resources());
+            let has = node.description.as_ref().map(|d| d.resources.clone()).unwrap_or_default();
+            let holders = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
             let (cpus, memory) =
                 holders.fold((0, 0), |(cpus, memory), task: &std::sync::Arc<Task>| {
                     let reserved = &task.spec.resources.reservations;
@@ -127,29 +100,19 @@ impl Audit {
                 });
             cpus > has.nano_cpus || memory > has.memory_bytes
         };
-        state
-            .nodes()
-            .filter(|node| exceeds(node))
-            .map(|node| node.id)
-            .collect()
+        state.nodes().filter(|node| exceeds(node)).map(|node| node.id).collect()
     }
 }
 
 /// An open trial stops no sound stable task, unless it lacks a restart or a new secret, its slot has another one or the service has too many.
 fn may_stop(state: &State, task: &Task) -> bool {
-    let Some(service) = state
-        .service(task.service_id)
-        .filter(|it| it.open_trial().is_some())
+    let Some(service) = state.service(task.service_id).filter(|it| it.open_trial().is_some())
     else {
         return true;
     };
     let is_stable =
         |task: &Task| service.side(task) == Side::Stable && task.desired_state < TaskState::Remove;
-    let stable = || {
-        state
-            .tasks_of_service(service.id)
-            .filter(|it| is_stable(it))
-    };
+    let stable = || state.tasks_of_service(service.id).filter(|it| is_stable(it));
     let slots: BTreeSet<u64> = stable().map(|it| it.slot).collect();
     let node = task.node_id.and_then(|id| state.node(id));
     !is_stable(task)

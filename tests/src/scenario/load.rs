@@ -29,10 +29,7 @@ impl Demands {
     /// The loops of a new leader.
     pub(super) fn planners(&self) -> [(&'static str, Box<dyn Planner>); 2] {
         [
-            (
-                "autoscaler",
-                Box::new(WithReports(Autoscaler::default(), self.clone())),
-            ),
+            ("autoscaler", Box::new(WithReports(Autoscaler::default(), self.clone()))),
             ("error rates", Box::new(WithRequests::default())),
         ]
     }
@@ -93,18 +90,11 @@ impl Planner for WithReports {
                 .is_some_and(|it| it.status.state == NodeState::Ready)
         };
         for service in state.services().filter(|it| it.scaling.is_some()) {
-            let total = demands
-                .0
-                .lock()
-                .expect("no panic")
-                .get(&service.id)
-                .copied()
-                .unwrap_or(0);
+            let total = demands.0.lock().expect("no panic").get(&service.id).copied().unwrap_or(0);
             let share = u64::from(service.candidate_share().unwrap_or(0));
             for (side, percent) in [(Side::Stable, 100 - share), (Side::Candidate, share)] {
-                let tasks = state
-                    .tasks_of_service(service.id)
-                    .filter(|it| service.side(it) == side);
+                let tasks =
+                    state.tasks_of_service(service.id).filter(|it| service.side(it) == side);
                 let tasks: Vec<_> = tasks
                     .filter(|it| it.is_runnable() && it.status.state == TaskState::Running)
                     .collect();

@@ -16,18 +16,11 @@ use super::values;
 pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()> {
     let mut words = words.iter();
     while let Some(flag) = words.next() {
-        let mut value = || {
-            words
-                .next()
-                .copied()
-                .with_context(|| format!("{flag} needs a value"))
-        };
+        let mut value = || words.next().copied().with_context(|| format!("{flag} needs a value"));
         let task = Arc::make_mut(&mut spec.task);
         match *flag {
             "--replicas" => {
-                spec.mode = ServiceMode::Replicated {
-                    replicas: value()?.parse()?,
-                };
+                spec.mode = ServiceMode::Replicated { replicas: value()?.parse()? };
             }
             "--global" => spec.mode = ServiceMode::Global {},
             "--global-job" => spec.mode = ServiceMode::GlobalJob {},
@@ -64,18 +57,10 @@ pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()
             }
             "--force" => task.force_update += 1,
             _ if flag.starts_with("--update-") => {
-                apply_to_update(
-                    &mut spec.update_config,
-                    &flag["--update-".len()..],
-                    value()?,
-                )?;
+                apply_to_update(&mut spec.update_config, &flag["--update-".len()..], value()?)?;
             }
             _ if flag.starts_with("--rollback-") => {
-                apply_to_update(
-                    &mut spec.rollback_config,
-                    &flag["--rollback-".len()..],
-                    value()?,
-                )?;
+                apply_to_update(&mut spec.rollback_config, &flag["--rollback-".len()..], value()?)?;
             }
             flag => apply_to_task(task, flag, value()?)?,
         }
@@ -96,17 +81,13 @@ fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> anyhow::Result
         }),
         "--reserve-cpu" => reserved.nano_cpus = values::nano_cpus(value)?,
         "--reserve-memory" => reserved.memory_bytes = values::bytes(value)?,
-        "--constraint-rm" => placement
-            .constraints
-            .retain(|constraint| *constraint != value),
+        "--constraint-rm" => placement.constraints.retain(|constraint| *constraint != value),
         "--constraint" => placement.constraints.push(value.into()),
         "--spread" => placement.preferences.push(value.into()),
         "--max-per-node" => placement.max_replicas = value.parse()?,
         "--platform" => {
             let (os, architecture) = value.split_once('/').context("a platform is os/arch")?;
-            placement
-                .platforms
-                .push(types::Platform::new(os, architecture));
+            placement.platforms.push(types::Platform::new(os, architecture));
         }
         "--restart" => {
             restart.condition = match value {

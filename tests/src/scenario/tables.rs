@@ -18,10 +18,7 @@ pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
         .collect();
     let position = |task: &Task| (task.service_name.clone(), task.slot, fixed_node(task));
     tasks.sort_by_cached_key(|task| {
-        (
-            position(task),
-            std::cmp::Reverse((task.meta.created_at, task.id)),
-        )
+        (position(task), std::cmp::Reverse((task.meta.created_at, task.id)))
     });
     let mut rows =
         vec![["NAME", "ID", "IMAGE", "NODE", "DESIRED", "STATE", "ERROR"].map(String::from)];
@@ -30,15 +27,10 @@ pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
         let is_older = last.replace(position(task)) == Some(position(task));
         let name = display_name(state, task);
         rows.push([
-            if is_older {
-                format!("\\_ {name}")
-            } else {
-                name
-            },
+            if is_older { format!("\\_ {name}") } else { name },
             shorten_ids(task.id.as_str()),
             task.spec.container.image.to_string(),
-            task.node_id
-                .map_or_else(|| "-".to_owned(), |node| node_name(state, node)),
+            task.node_id.map_or_else(|| "-".to_owned(), |node| node_name(state, node)),
             task.desired_state.to_string(),
             task.status.state.to_string(),
             explanation(state, task),
@@ -68,10 +60,9 @@ pub(super) fn display_name(state: &State, task: &Task) -> String {
 
 /// `n1`, or the ID of a removed node.
 fn node_name(state: &State, node: NodeId) -> String {
-    state.node(node).map_or_else(
-        || format!("({})", shorten_ids(node.as_str())),
-        |node| node.hostname(),
-    )
+    state
+        .node(node)
+        .map_or_else(|| format!("({})", shorten_ids(node.as_str())), |node| node.hostname())
 }
 
 /// Nodes with the number of running tasks per service.
@@ -96,10 +87,7 @@ fn running_on(state: &State, node: &Node) -> String {
             *counts.entry(&task.service_name).or_default() += 1;
         }
     }
-    let parts: Vec<_> = counts
-        .iter()
-        .map(|(name, count)| format!("{name}×{count}"))
-        .collect();
+    let parts: Vec<_> = counts.iter().map(|(name, count)| format!("{name}×{count}")).collect();
     parts.join(" ")
 }
 
@@ -124,39 +112,24 @@ pub(super) fn services(state: &State) -> String {
 
 /// The message of its update, its share, the reason for its replicas, and the problem of its moves.
 fn messages(service: &Service) -> String {
-    let update = service
-        .update_status
-        .iter()
-        .map(|it| shorten_ids(&it.message));
+    let update = service.update_status.iter().map(|it| shorten_ids(&it.message));
     let share = service.trial.map(|it| format!("share {}", it.share));
-    let scaling = service
-        .scaling
-        .iter()
-        .flat_map(|it| [it.reason.clone(), it.problem.clone()]);
+    let scaling = service.scaling.iter().flat_map(|it| [it.reason.clone(), it.problem.clone()]);
     let moving = service.rebalancing.is_active().then(|| "moving".to_owned());
-    let all = update
-        .chain(share)
-        .chain(scaling)
-        .chain(moving)
-        .chain([service.rebalancing.error.clone()]);
-    all.filter(|text| !text.is_empty())
-        .collect::<Vec<_>>()
-        .join(" | ")
+    let all =
+        update.chain(share).chain(scaling).chain(moving).chain([service.rebalancing.error.clone()]);
+    all.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" | ")
 }
 
 fn running(state: &State, service: &Service) -> usize {
     let tasks = state.tasks_of_service(service.id);
-    tasks
-        .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
-        .count()
+    tasks.filter(|task| task.is_runnable() && task.status.state == TaskState::Running).count()
 }
 
 fn wanted(state: &State, service: &Service) -> String {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas.to_string(),
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => total_completions.to_string(),
+        ServiceMode::ReplicatedJob { total_completions, .. } => total_completions.to_string(),
         ServiceMode::Global {} | ServiceMode::GlobalJob {} => {
             let tasks = state.tasks_of_service(service.id);
             tasks.filter(|task| task.is_runnable()).count().to_string()

@@ -8,9 +8,7 @@ use types::dependency::{Dependency, DependencyCondition};
 /// Parses `300ms`, `5s` or `2m`.
 pub(super) fn duration(text: &str) -> anyhow::Result<Duration> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let number: u64 = digits
-        .parse()
-        .with_context(|| format!("{text:?} is not a valid time"))?;
+    let number: u64 = digits.parse().with_context(|| format!("{text:?} is not a valid time"))?;
     Ok(match &text[digits.len()..] {
         "ms" => Duration::from_millis(number),
         "s" => Duration::from_secs(number),
@@ -22,9 +20,7 @@ pub(super) fn duration(text: &str) -> anyhow::Result<Duration> {
 /// Parses `512M` or `2G`.
 pub(super) fn bytes(text: &str) -> anyhow::Result<u64> {
     let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let number: u64 = digits
-        .parse()
-        .with_context(|| format!("{text:?} is not a valid size"))?;
+    let number: u64 = digits.parse().with_context(|| format!("{text:?} is not a valid size"))?;
     Ok(match &text[digits.len()..] {
         "M" => number << 20,
         "G" => number << 30,
@@ -52,18 +48,14 @@ pub(super) fn dependency(text: &str) -> anyhow::Result<Dependency> {
 pub(super) fn nano_cpus(text: &str) -> anyhow::Result<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let part = format!("{part:0<9}");
-    let number = |text: &str| {
-        text.parse::<u64>()
-            .with_context(|| format!("{text:?} is not a valid number"))
-    };
+    let number =
+        |text: &str| text.parse::<u64>().with_context(|| format!("{text:?} is not a valid number"));
     Ok(number(whole)? * 1_000_000_000 + number(&part)?)
 }
 
 /// Parses `key=value`.
 pub(super) fn pair(text: &str) -> anyhow::Result<(String, String)> {
-    let (key, value) = text
-        .split_once('=')
-        .with_context(|| format!("{text:?} has no '='"))?;
+    let (key, value) = text.split_once('=').with_context(|| format!("{text:?} has no '='"))?;
     Ok((key.to_owned(), value.to_owned()))
 }
 

@@ -27,10 +27,7 @@ pub struct Behavior {
 
 impl Behavior {
     pub fn of(spec: &TaskSpec) -> Self {
-        let mut behavior = Self {
-            port: 80,
-            ..Self::default()
-        };
+        let mut behavior = Self { port: 80, ..Self::default() };
         let variables = spec.container.env.iter();
         let texts = variables.filter_map(|variable| variable.strip_prefix("DOES="));
         let texts = texts.chain([&*spec.container.image]);
@@ -94,13 +91,7 @@ pub struct Workers {
 impl Workers {
     /// Adds a node with a session.
     pub fn add(&mut self, node: NodeId) {
-        self.nodes.insert(
-            node,
-            Worker {
-                is_reachable: true,
-                tasks: BTreeMap::new(),
-            },
-        );
+        self.nodes.insert(node, Worker { is_reachable: true, tasks: BTreeMap::new() });
     }
 
     pub fn remove(&mut self, node: NodeId) {
@@ -116,10 +107,7 @@ impl Workers {
 
     /// Ends a container. Returns false if it is not running.
     pub fn end(&mut self, task: TaskId, state: TaskState, err: &str, now: Timestamp) -> bool {
-        let mut locals = self
-            .nodes
-            .values_mut()
-            .filter_map(|worker| worker.tasks.get_mut(&task));
+        let mut locals = self.nodes.values_mut().filter_map(|worker| worker.tasks.get_mut(&task));
         let Some(local) = locals.find(|local| local.state == TaskState::Running) else {
             return false;
         };
@@ -176,10 +164,7 @@ impl Workers {
     /// Running containers on all nodes.
     pub fn running(&self) -> Vec<(NodeId, TaskId)> {
         let all = self.nodes.iter().flat_map(|(node, worker)| {
-            worker
-                .tasks
-                .iter()
-                .map(move |(task, local)| (*node, *task, local.state))
+            worker.tasks.iter().map(move |(task, local)| (*node, *task, local.state))
         });
         all.filter(|(_, _, state)| *state == TaskState::Running)
             .map(|(node, task, _)| (node, task))
@@ -188,10 +173,7 @@ impl Workers {
 
     /// Whether the program of a task has started and not ended, whatever the managers know.
     pub fn has_process(&self, task: TaskId) -> bool {
-        let mut locals = self
-            .nodes
-            .values()
-            .filter_map(|worker| worker.tasks.get(&task));
+        let mut locals = self.nodes.values().filter_map(|worker| worker.tasks.get(&task));
         locals.any(|local| matches!(local.state, TaskState::Starting | TaskState::Running))
     }
 }
@@ -216,10 +198,7 @@ impl Worker {
                     .iter()
                     .any(|route| route.port != Behavior::of(&task.spec).port),
                 listen_timeout: task.listen_timeout,
-                data: task
-                    .spec
-                    .lasting_data()
-                    .map(|_| (task.service_id, task.slot)),
+                data: task.spec.lasting_data().map(|_| (task.service_id, task.slot)),
                 desired: task.desired_state,
                 state: TaskState::Assigned,
                 since: now,
@@ -234,16 +213,12 @@ impl Worker {
                 local.desired = TaskState::Remove;
             }
         }
-        self.tasks
-            .retain(|id, local| state.task(*id).is_some() || !local.state.is_terminal());
+        self.tasks.retain(|id, local| state.task(*id).is_some() || !local.state.is_terminal());
     }
 
     fn report(&self, state: &State, now: Timestamp, reports: &mut Vec<Action>) {
         for (id, local) in &self.tasks {
-            if state
-                .task(*id)
-                .is_some_and(|task| task.status.state < local.state)
-            {
+            if state.task(*id).is_some_and(|task| task.status.state < local.state) {
                 reports.push(Action::TaskStatus {
                     task: *id,
                     status: TaskStatus {
@@ -298,15 +273,8 @@ impl Local {
                 self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
             }
             TaskState::Starting if self.is_deaf => {
-                if self
-                    .listen_timeout
-                    .is_some_and(|limit| now >= self.since.plus(limit))
-                {
-                    self.fail(
-                        TaskState::Failed,
-                        "no program in the container listens",
-                        now,
-                    );
+                if self.listen_timeout.is_some_and(|limit| now >= self.since.plus(limit)) {
+                    self.fail(TaskState::Failed, "no program in the container listens", now);
                 }
             }
             TaskState::Starting if now >= self.since.plus(self.behavior.start) => {
@@ -327,45 +295,23 @@ impl Local {
     }
 
     fn run(&mut self, now: Timestamp) {
-        if self
-            .behavior
-            .fails_after
-            .is_some_and(|after| now >= self.since.plus(after))
-        {
+        if self.behavior.fails_after.is_some_and(|after| now >= self.since.plus(after)) {
             self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
-        } else if self
-            .behavior
-            .exits_after
-            .is_some_and(|after| now >= self.since.plus(after))
-        {
+        } else if self.behavior.exits_after.is_some_and(|after| now >= self.since.plus(after)) {
             self.enter(TaskState::Complete, now);
         }
     }
 
     /// Times of future events.
     fn timers(&self) -> impl Iterator<Item = Timestamp> {
-        let stopping = self
-            .stopping_since
-            .map(|began| began.plus(self.behavior.stop));
-        let start = if self.is_deaf {
-            self.listen_timeout
-        } else {
-            Some(self.behavior.start)
-        };
-        let starting = start
-            .filter(|_| self.state == TaskState::Starting)
-            .map(|time| self.since.plus(time));
+        let stopping = self.stopping_since.map(|began| began.plus(self.behavior.stop));
+        let start = if self.is_deaf { self.listen_timeout } else { Some(self.behavior.start) };
+        let starting =
+            start.filter(|_| self.state == TaskState::Starting).map(|time| self.since.plus(time));
         let running = self.state == TaskState::Running;
-        let ends = [self.behavior.fails_after, self.behavior.exits_after].map(|after| {
-            after
-                .filter(|_| running)
-                .map(|after| self.since.plus(after))
-        });
+        let ends = [self.behavior.fails_after, self.behavior.exits_after]
+            .map(|after| after.filter(|_| running).map(|after| self.since.plus(after)));
         let over = self.state.is_terminal();
-        [stopping, starting]
-            .into_iter()
-            .chain(ends)
-            .flatten()
-            .filter(move |_| !over)
+        [stopping, starting].into_iter().chain(ends).flatten().filter(move |_| !over)
     }
 }

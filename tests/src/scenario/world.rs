@@ -63,15 +63,9 @@ pub struct Machine {
 
 impl Default for Machine {
     fn default() -> Self {
-        let resources = Resources {
-            nano_cpus: 4_000_000_000,
-            memory_bytes: 8 << 30,
-            ..Resources::default()
-        };
-        Self {
-            spec: NodeSpec::default(),
-            resources,
-        }
+        let resources =
+            Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, ..Resources::default() };
+        Self { spec: NodeSpec::default(), resources }
     }
 }
 
@@ -126,18 +120,14 @@ impl World {
             witness(self);
             let reports = self.workers.step(&self.state, self.now);
             for part in reports.chunks(TRANSACTION_ACTIONS_MAX) {
-                self.commit(part.to_vec())
-                    .expect("reports are never refused");
+                self.commit(part.to_vec()).expect("reports are never refused");
             }
             witness(self);
             if !planned && self.state.version() == version {
                 return;
             }
         }
-        panic!(
-            "no convergence after {ROUNDS_MAX} rounds at {:?}",
-            self.elapsed()
-        );
+        panic!("no convergence after {ROUNDS_MAX} rounds at {:?}", self.elapsed());
     }
 
     /// Advances the clock and processes all events until then.
@@ -164,27 +154,16 @@ impl World {
         let wakes: Vec<_> = (0..self.planners.len())
             .filter_map(|index| {
                 let plan = self.plan(index);
-                assert!(
-                    plan.transactions.is_empty(),
-                    "a settled planner has nothing to change"
-                );
+                assert!(plan.transactions.is_empty(), "a settled planner has nothing to change");
                 plan.wake_at
             })
             .collect();
         let due = self.workers.next_event(self.now);
-        wakes
-            .into_iter()
-            .chain(due)
-            .filter(|at| *at > self.now)
-            .min()
+        wakes.into_iter().chain(due).filter(|at| *at > self.now).min()
     }
 
     fn plan(&mut self, index: usize) -> store::Plan {
-        let mut context = PlanContext {
-            state: &self.state,
-            now: self.now,
-            ids: &mut self.ids,
-        };
+        let mut context = PlanContext { state: &self.state, now: self.now, ids: &mut self.ids };
         let start = std::time::Instant::now();
         let plan = self.planners[index].1.plan(&mut context);
         self.planning += start.elapsed();
@@ -215,13 +194,8 @@ impl World {
 
     /// Applies a transaction and notifies all leader loops.
     pub fn commit(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
-        let version = Version {
-            index: self.state.version().index + 1,
-        };
-        let transaction = Transaction {
-            now: self.now,
-            actions,
-        };
+        let version = Version { index: self.state.version().index + 1 };
+        let transaction = Transaction { now: self.now, actions };
         let changes = self.state.apply(version, &transaction)?;
         for change in &changes {
             Audit::check_change(change, &self.state);
@@ -262,11 +236,7 @@ impl World {
         let mut decisions = Vec::new();
         for (_, mut planner) in planners() {
             planner.resync(&self.state);
-            let mut context = PlanContext {
-                state: &self.state,
-                now: self.now,
-                ids: &mut self.ids,
-            };
+            let mut context = PlanContext { state: &self.state, now: self.now, ids: &mut self.ids };
             decisions.append(&mut planner.plan(&mut context).transactions);
         }
         self.plan_once();
@@ -277,8 +247,7 @@ impl World {
     }
 
     fn must(&mut self, actions: Vec<Action>) {
-        self.commit(actions)
-            .expect("scenarios use current versions");
+        self.commit(actions).expect("scenarios use current versions");
     }
 
     /// Adds a node in state READY.
@@ -312,16 +281,9 @@ impl World {
         let Some(node) = self.state.node(id) else {
             return;
         };
-        let status = NodeStatus {
-            state,
-            ..node.status.clone()
-        };
+        let status = NodeStatus { state, ..node.status.clone() };
         self.workers.set_reachable(id, state == NodeState::Ready);
-        self.must(vec![Action::NodeStatus {
-            node: id,
-            status,
-            description: None,
-        }]);
+        self.must(vec![Action::NodeStatus { node: id, status, description: None }]);
     }
 
     /// Restarts a machine so quickly that its node stays ready.
@@ -341,37 +303,21 @@ impl World {
 
     /// Removes a node. Its tasks become ORPHANED, and its volumes lost.
     pub fn remove_node(&mut self, id: NodeId) {
-        let node = self
-            .state
-            .node(id)
-            .expect("only existing nodes are removed");
+        let node = self.state.node(id).expect("only existing nodes are removed");
         let names = scheduler::needed_volumes(&self.state, node).into_iter();
-        let lost = names.map(|name| LostVolume {
-            name,
-            node: id,
-            hostname: node.hostname(),
-        });
+        let lost = names.map(|name| LostVolume { name, node: id, hostname: node.hostname() });
         let lost: Vec<_> = lost.collect();
         if !lost.is_empty() {
             self.edit_cluster(|cluster| cluster.lost_volumes.extend(lost));
         }
-        let live = self
-            .state
-            .tasks_on_node(id)
-            .filter(|task| !task.status.state.is_terminal());
+        let live = self.state.tasks_on_node(id).filter(|task| !task.status.state.is_terminal());
         let mut actions: Vec<_> = live
             .map(|task| Action::TaskStatus {
                 task: task.id,
-                status: TaskStatus {
-                    state: TaskState::Orphaned,
-                    ..task.status.clone()
-                },
+                status: TaskStatus { state: TaskState::Orphaned, ..task.status.clone() },
             })
             .collect();
-        actions.push(Action::Remove {
-            id: ObjectId::Node(id),
-            version: None,
-        });
+        actions.push(Action::Remove { id: ObjectId::Node(id), version: None });
         self.workers.remove(id);
         self.must(actions);
     }
@@ -380,9 +326,7 @@ impl World {
         let id = ServiceId::generate(&mut self.ids);
         let mut service = Service::new(id, spec);
         let schedule = service.spec.schedule.as_ref();
-        service.job_status = service
-            .job_status
-            .map(|_| JobStatus::new(schedule, self.now));
+        service.job_status = service.job_status.map(|_| JobStatus::new(schedule, self.now));
         self.commit(vec![Action::Create(service.into())])?;
         Ok(id)
     }
@@ -415,10 +359,7 @@ impl World {
     /// Requests moves, like a user who names the service.
     pub fn rebalance_service(&mut self, id: ServiceId) {
         self.change_service(id, |service, _| {
-            Some(Service {
-                rebalancing: service.rebalancing.requested(),
-                ..service.clone()
-            })
+            Some(Service { rebalancing: service.rebalancing.requested(), ..service.clone() })
         });
     }
 
@@ -428,9 +369,7 @@ impl World {
         change: impl FnOnce(&Service, Timestamp) -> Option<Service>,
     ) -> bool {
         let changed = self.state.service(id).and_then(|it| change(it, self.now));
-        changed
-            .map(|it| self.must(vec![Action::Update(it.into())]))
-            .is_some()
+        changed.map(|it| self.must(vec![Action::Update(it.into())])).is_some()
     }
 
     /// Sets the work of a service, which the tasks that receive connections share.
@@ -439,10 +378,7 @@ impl World {
     }
 
     pub fn remove_service(&mut self, id: ServiceId) {
-        self.must(vec![Action::Remove {
-            id: ObjectId::Service(id),
-            version: None,
-        }]);
+        self.must(vec![Action::Remove { id: ObjectId::Service(id), version: None }]);
     }
 
     /// Sets the task history limit.

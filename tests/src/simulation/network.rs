@@ -85,10 +85,7 @@ impl Network {
 
     /// Connects a node that accepts no connections.
     pub(super) fn port(&self, identity: NodeIdentity) -> Port {
-        Port {
-            identity: Some(identity),
-            ..self.stranger()
-        }
+        Port { identity: Some(identity), ..self.stranger() }
     }
 
     /// Connects a machine without a certificate.
@@ -107,18 +104,13 @@ impl Network {
         identity: NodeIdentity,
         addr: &str,
     ) -> (Port, mpsc::Receiver<io::Result<Connection>>) {
-        let port = Port {
-            addr: addr.parse().ok(),
-            ..self.port(identity)
-        };
+        let port = Port { addr: addr.parse().ok(), ..self.port(identity) };
         let incoming = port.listen(identity.node_id, addr);
         (port, incoming)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Listener>> {
-        self.listeners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -140,11 +132,7 @@ impl Port {
         addr: &str,
     ) -> mpsc::Receiver<io::Result<Connection>> {
         let (connections, incoming) = mpsc::channel(BACKLOG_MAX);
-        let listener = Listener {
-            node_id,
-            plugged: self.unplugged.clone(),
-            connections,
-        };
+        let listener = Listener { node_id, plugged: self.unplugged.clone(), connections };
         self.network.lock().insert(addr.to_owned(), listener);
         incoming
     }
@@ -159,9 +147,7 @@ impl Port {
     /// Whether the machine of another node answers gossip.
     pub(super) fn answers(&self, node: NodeId) -> Option<bool> {
         let machines = self.network.machines.lock();
-        let is_on = *machines
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&node)?;
+        let is_on = *machines.unwrap_or_else(PoisonError::into_inner).get(&node)?;
         let sides = self.network.sides.borrow();
         let own = self.node_id()?;
         Some(is_on && sides.get(&own) == sides.get(&node))

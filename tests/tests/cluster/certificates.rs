@@ -17,73 +17,43 @@ use types::ClusterSpec;
 const LIFE_DEFAULT_S: u64 = 8;
 
 /// Keeps the leader on a busy machine, because a write fails during an election.
-const TIMING: RaftTiming = RaftTiming {
-    heartbeat_ms: 200,
-    election_min_ms: 5_000,
-    election_max_ms: 6_000,
-};
+const TIMING: RaftTiming =
+    RaftTiming { heartbeat_ms: 200, election_min_ms: 5_000, election_max_ms: 6_000 };
 
 async fn view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
-    let response = machine
-        .control()
-        .await?
-        .get_cluster(GetClusterRequest {})
-        .await?;
+    let response = machine.control().await?.get_cluster(GetClusterRequest {}).await?;
     Ok(response.into_inner().cluster.unwrap_or_default())
 }
 
 async fn rotate(machine: &Machine, only_skip: bool) -> anyhow::Result<control::ClusterView> {
-    let request = RotateRootRequest {
-        only_skip,
-        ..RotateRootRequest::default()
-    };
+    let request = RotateRootRequest { only_skip, ..RotateRootRequest::default() };
     let response = machine.control().await?.rotate_root(request).await?;
     Ok(response.into_inner().cluster.unwrap_or_default())
 }
 
 /// Waits until `count` nodes only trust a new root.
 async fn rotated(machine: &Machine, previous: &str, count: usize) {
-    eventually(
-        "one new root CA that all nodes trust exclusively",
-        async || {
-            let cluster = view(machine).await?;
-            ensure!(
-                cluster.root_rotation.is_none(),
-                "the rotation is in progress"
-            );
-            ensure!(
-                cluster.trust_root_digest != previous,
-                "the previous root CA is still in use"
-            );
-            let trusting = machine.nodes().await?.into_iter().filter(|node| {
-                let description = node.node.clone().unwrap_or_default().description;
-                let tls = description
-                    .and_then(|description| description.tls)
-                    .unwrap_or_default();
-                tls.trust_root_digest == cluster.trust_root_digest
-                    && tls.cert_issuer_public_key == cluster.issuer_public_key
-            });
-            let trusting = trusting.count();
-            ensure!(
-                trusting == count,
-                "{trusting} of {count} nodes trust the new root CA"
-            );
-            Ok(())
-        },
-    )
+    eventually("one new root CA that all nodes trust exclusively", async || {
+        let cluster = view(machine).await?;
+        ensure!(cluster.root_rotation.is_none(), "the rotation is in progress");
+        ensure!(cluster.trust_root_digest != previous, "the previous root CA is still in use");
+        let trusting = machine.nodes().await?.into_iter().filter(|node| {
+            let description = node.node.clone().unwrap_or_default().description;
+            let tls = description.and_then(|description| description.tls).unwrap_or_default();
+            tls.trust_root_digest == cluster.trust_root_digest
+                && tls.cert_issuer_public_key == cluster.issuer_public_key
+        });
+        let trusting = trusting.count();
+        ensure!(trusting == count, "{trusting} of {count} nodes trust the new root CA");
+        Ok(())
+    })
     .await
     .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_root_rotations_interrupt_no_task() {
-    let mut cluster = Cluster::new()
-        .managers(3)
-        .workers(2)
-        .timing(TIMING)
-        .start()
-        .await
-        .unwrap();
+    let mut cluster = Cluster::new().managers(3).workers(2).timing(TIMING).start().await.unwrap();
     cluster.machines[0].create_service("web", 5).await.unwrap();
     let before = cluster.running("web", 5).await.unwrap();
     let first = view(&cluster.machines[0]).await.unwrap();
@@ -114,17 +84,8 @@ async fn two_root_rotations_interrupt_no_task() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_rejoin_after_certificate_expiry() {
     let life = Duration::from_secs(3);
-    let spec = ClusterSpec {
-        node_cert_expiry: life,
-        ..ClusterSpec::default()
-    };
-    let mut cluster = Cluster::new()
-        .managers(1)
-        .workers(1)
-        .spec(spec)
-        .start()
-        .await
-        .unwrap();
+    let spec = ClusterSpec { node_cert_expiry: life, ..ClusterSpec::default() };
+    let mut cluster = Cluster::new().managers(1).workers(1).spec(spec).start().await.unwrap();
     for down in [vec![1], vec![0], vec![0, 1]] {
         for index in &down {
             cluster.machines[*index].power_off().await;
@@ -143,18 +104,10 @@ async fn nodes_rejoin_after_certificate_expiry() {
 async fn certificate_renewal_interrupts_no_write() {
     let life = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(LIFE_DEFAULT_S);
     let wanted = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 3));
-    let spec = ClusterSpec {
-        node_cert_expiry: Duration::from_secs(life),
-        ..ClusterSpec::default()
-    };
-    let cluster = Cluster::new()
-        .managers(3)
-        .workers(2)
-        .spec(spec)
-        .timing(TIMING)
-        .start()
-        .await
-        .unwrap();
+    let spec =
+        ClusterSpec { node_cert_expiry: Duration::from_secs(life), ..ClusterSpec::default() };
+    let cluster =
+        Cluster::new().managers(3).workers(2).spec(spec).timing(TIMING).start().await.unwrap();
     let mut renewals: BTreeMap<String, (Vec<u8>, usize)> = BTreeMap::new();
     let mut writes = 0;
     // Every write must succeed, on the leader and on followers.
@@ -182,11 +135,7 @@ async fn certificate_renewal_interrupts_no_write() {
         // The certificate may be renewed between read and write, which is a valid response and not
         // a connection error.
         if let Err(status) = written {
-            assert_eq!(
-                status.code(),
-                tonic::Code::Aborted,
-                "write {writes}: {status}"
-            );
+            assert_eq!(status.code(), tonic::Code::Aborted, "write {writes}: {status}");
         }
         writes += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;

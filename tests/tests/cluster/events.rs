@@ -26,9 +26,7 @@ async fn record(
         since: u64::from(after.is_none()),
         ..WatchRequest::default()
     };
-    let batches = EventsClient::new(manager.clone())
-        .watch_audit(request)
-        .await;
+    let batches = EventsClient::new(manager.clone()).watch_audit(request).await;
     let (mut batches, mut events) = (batches.unwrap().into_inner(), vec![]);
     while let Some(batch) = batches.message().await.unwrap() {
         assert_eq!(batch.missed, 0);
@@ -55,13 +53,9 @@ fn count_changes() -> impl FnMut(&Event) -> bool {
 }
 
 async fn create_volume(worker: &Machine, number: usize) -> Result<()> {
-    let request = CreateVolumeRequest {
-        name: format!("volume{number}"),
-        ..CreateVolumeRequest::default()
-    };
-    VolumesClient::new(worker.channel().await?)
-        .create(request)
-        .await?;
+    let request =
+        CreateVolumeRequest { name: format!("volume{number}"), ..CreateVolumeRequest::default() };
+    VolumesClient::new(worker.channel().await?).create(request).await?;
     Ok(())
 }
 
@@ -106,9 +100,8 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
         let events = first.iter();
         events.filter(move |event| event.kind == kind && event.action == "create")
     };
-    let services: Vec<&str> = created(EventKind::Service)
-        .map(|event| event.attribute("name"))
-        .collect();
+    let services: Vec<&str> =
+        created(EventKind::Service).map(|event| event.attribute("name")).collect();
     let expected: Vec<String> = (0..CHANGES).map(|it| format!("service{it}")).collect();
     assert_eq!(services, expected);
     let mut volumes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -123,10 +116,7 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
             && event.attribute("user").starts_with("user ")
             && event.attribute("request") == "CreateService"
     };
-    assert_eq!(
-        created(EventKind::Audit).filter(is_audited).count(),
-        CHANGES
-    );
+    assert_eq!(created(EventKind::Audit).filter(is_audited).count(), CHANGES);
 
     // A reader continues on another manager, also after a restart.
     let last = first.last().unwrap().index;

@@ -5,20 +5,14 @@ use super::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_continue_after_leader_stops() {
     let mut cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
-    cluster.machines[0]
-        .create_service("before", 4)
-        .await
-        .unwrap();
+    cluster.machines[0].create_service("before", 4).await.unwrap();
     cluster.running("before", 4).await.unwrap();
     let leader = cluster.leader().await.unwrap();
     let containers = cluster.machines[leader].executor.running();
     cluster.machines[leader].power_off().await;
     let other = cluster.leader().await.unwrap();
     assert_ne!(leader, other);
-    cluster.machines[other]
-        .create_service("after", 2)
-        .await
-        .unwrap();
+    cluster.machines[other].create_service("after", 2).await.unwrap();
     cluster.running("after", 2).await.unwrap();
 
     cluster.machines[leader].power_on().await.unwrap();
@@ -33,11 +27,7 @@ async fn writes_continue_after_leader_stops() {
     .unwrap();
     let running = cluster.machines[leader].executor.running();
     for (task, number) in containers {
-        assert_eq!(
-            running.get(&task),
-            Some(&number),
-            "its containers kept running"
-        );
+        assert_eq!(running.get(&task), Some(&number), "its containers kept running");
     }
     cluster.shutdown().await;
 }
@@ -50,10 +40,7 @@ async fn removed_node_stops_its_tasks() {
     let mut control = cluster.machines[0].control().await.unwrap();
     let mut remove = async |index: usize, force: bool| {
         let key = cluster.machines[index].node_id().unwrap().to_string();
-        control
-            .remove_node(RemoveNodeRequest { key, force })
-            .await
-            .map(drop)
+        control.remove_node(RemoveNodeRequest { key, force }).await.map(drop)
     };
     let refused = remove(1, false).await.unwrap_err();
     assert!(refused.message().contains("not down"), "{refused}");
@@ -64,10 +51,7 @@ async fn removed_node_stops_its_tasks() {
         let removed = &cluster.machines[1];
         let view = removed.daemon()?.view().borrow().clone();
         ensure!(view.state == LocalNodeState::Inactive, "{view:?}");
-        ensure!(
-            removed.executor.running().is_empty(),
-            "its tasks keep running"
-        );
+        ensure!(removed.executor.running().is_empty(), "its tasks keep running");
         Ok(())
     })
     .await
@@ -77,13 +61,7 @@ async fn removed_node_stops_its_tasks() {
     // A node that was off is notified after its restart.
     let id = cluster.machines[2].node_id().unwrap().to_string();
     cluster.machines[2].power_off().await;
-    control
-        .remove_node(RemoveNodeRequest {
-            key: id,
-            force: true,
-        })
-        .await
-        .unwrap();
+    control.remove_node(RemoveNodeRequest { key: id, force: true }).await.unwrap();
     cluster.machines[2].power_on().await.unwrap();
     eventually("the returned node to leave the swarm", async || {
         let view = cluster.machines[2].daemon()?.view().borrow().clone();
@@ -110,18 +88,13 @@ async fn tasks_of_stopped_node_are_rescheduled() {
     assert_eq!(off.len(), 2, "containers keep running without a daemon");
     eventually("the node to be down", async || {
         let nodes = cluster.machines[0].nodes().await?;
-        ensure!(
-            nodes.iter().any(|it| state(it) == NodeState::Down),
-            "all nodes are up"
-        );
+        ensure!(nodes.iter().any(|it| state(it) == NodeState::Down), "all nodes are up");
         Ok(())
     })
     .await
     .unwrap();
     eventually("the others to run all tasks", async || {
-        let [first, _, third] = &cluster.machines[..] else {
-            panic!("three machines")
-        };
+        let [first, _, third] = &cluster.machines[..] else { panic!("three machines") };
         let running = first.executor.running().len() + third.executor.running().len();
         ensure!(running == 6, "{running} run");
         Ok(())

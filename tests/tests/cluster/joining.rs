@@ -10,25 +10,15 @@ async fn leaving() {
     cluster.running("web", 8).await.unwrap();
 
     machines[3].daemon().unwrap().leave(false).await.unwrap();
-    assert!(
-        machines[3].executor.running().is_empty(),
-        "its containers are removed"
-    );
+    assert!(machines[3].executor.running().is_empty(), "its containers are removed");
     let view = machines[3].daemon().unwrap().view().borrow().clone();
     assert_eq!(view.state, LocalNodeState::Inactive);
-    let again = machines[3]
-        .daemon()
-        .unwrap()
-        .leave(false)
-        .await
-        .unwrap_err();
+    let again = machines[3].daemon().unwrap().leave(false).await.unwrap_err();
     assert!(matches!(again, Error::NotMember), "{again}");
     eventually("the node that left to be down", async || {
         let nodes = machines[0].nodes().await?;
         let statuses = nodes.into_iter().filter_map(|view| view.node?.status);
-        let left = statuses
-            .filter(|it| it.message == "node left the swarm")
-            .count();
+        let left = statuses.filter(|it| it.message == "node left the swarm").count();
         ensure!(left == 1, "the managers expect it to return");
         Ok(())
     })
@@ -44,12 +34,7 @@ async fn leaving() {
 
     // The remaining managers have quorum, because the leaving one was removed first.
     let rest: Vec<_> = (0..3).filter(|it| *it != leader).collect();
-    machines[rest[0]]
-        .daemon()
-        .unwrap()
-        .leave(true)
-        .await
-        .unwrap();
+    machines[rest[0]].daemon().unwrap().leave(true).await.unwrap();
     let last = &machines[rest[1]];
     eventually("the last manager to lead", async || {
         ensure!(last.self_view().await?.leader, "it does not");
@@ -62,15 +47,9 @@ async fn leaving() {
     last.daemon().unwrap().leave(true).await.unwrap();
     let view = last.daemon().unwrap().view().borrow().clone();
     assert_eq!(view.state, LocalNodeState::Inactive);
-    let init = Init {
-        listen_addr: "127.0.0.1:0".to_owned(),
-        ..Init::default()
-    };
+    let init = Init { listen_addr: "127.0.0.1:0".to_owned(), ..Init::default() };
     last.daemon().unwrap().init(init).await.unwrap();
-    assert!(
-        last.tasks("web").await.is_err(),
-        "no state of the previous swarm remains"
-    );
+    assert!(last.tasks("web").await.is_err(), "no state of the previous swarm remains");
     cluster.shutdown().await;
 }
 
@@ -92,41 +71,23 @@ async fn join_with_invalid_token_leaves_no_state() {
     ] {
         let refused = late.join(token, &remote).await.unwrap_err().to_string();
         assert!(refused.contains(words), "{token}: {refused}");
-        assert_eq!(
-            late.daemon().unwrap().view().borrow().state,
-            LocalNodeState::Inactive
-        );
+        assert_eq!(late.daemon().unwrap().view().borrow().state, LocalNodeState::Inactive);
     }
     let unreachable = late.join(&good, "127.0.0.1:1").await.unwrap_err();
-    assert!(
-        format!("{unreachable:#}").contains("127.0.0.1:1"),
-        "{unreachable:#}"
-    );
+    assert!(format!("{unreachable:#}").contains("127.0.0.1:1"), "{unreachable:#}");
     assert_eq!(manager.nodes().await.unwrap().len(), 1);
 
     // After a rotation, only the new token is valid.
-    let request = RotateJoinTokenRequest {
-        role: objects::NodeRole::Worker.into(),
-    };
+    let request = RotateJoinTokenRequest { role: objects::NodeRole::Worker.into() };
     let mut control = manager.control().await.unwrap();
-    let fresh = control
-        .rotate_join_token(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .token;
+    let fresh = control.rotate_join_token(request).await.unwrap().into_inner().token;
     late.join(&good, &remote).await.unwrap_err();
     late.join(&fresh, &remote).await.unwrap();
     cluster.ready(2).await.unwrap();
     for machine in &cluster.machines {
         let again = machine.join(&fresh, &remote).await.unwrap_err().to_string();
         assert!(again.contains("already part of a swarm"), "{again}");
-        let again = machine
-            .daemon()
-            .unwrap()
-            .init(Init::default())
-            .await
-            .unwrap_err();
+        let again = machine.daemon().unwrap().init(Init::default()).await.unwrap_err();
         assert!(matches!(again, Error::AlreadyMember), "{again}");
     }
     cluster.shutdown().await;

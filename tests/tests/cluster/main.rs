@@ -40,10 +40,7 @@ async fn every_manager_accepts_service_commands() {
     machines[4].executor.end(victim, 1);
     eventually("the replacement", async || {
         let tasks = cluster.running("web", 10).await?;
-        ensure!(
-            tasks.iter().all(|task| task.id != victim),
-            "it is still reachable"
-        );
+        ensure!(tasks.iter().all(|task| task.id != victim), "it is still reachable");
         Ok(())
     })
     .await
@@ -59,12 +56,7 @@ async fn every_manager_accepts_service_commands() {
         let mut batches = response.unwrap().into_inner();
         let mut lines = 0;
         while let Some(batch) = batches.message().await.unwrap() {
-            assert_eq!(
-                batch.incomplete,
-                Vec::<String>::new(),
-                "through {}",
-                machine.name
-            );
+            assert_eq!(batch.incomplete, Vec::<String>::new(), "through {}", machine.name);
             lines += batch.lines.len();
         }
         assert!(lines >= 10, "{lines} lines through {}", machine.name);
@@ -78,25 +70,13 @@ async fn every_manager_accepts_service_commands() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_node_loses_tasks_and_paused_node_keeps_them() {
     let cluster = Cluster::new().managers(1).workers(2).start().await.unwrap();
-    let [manager, first, second] = &cluster.machines[..] else {
-        panic!("three machines")
-    };
+    let [manager, first, second] = &cluster.machines[..] else { panic!("three machines") };
     manager.create_service("web", 6).await.unwrap();
     cluster.running("web", 6).await.unwrap();
-    manager
-        .set_availability(first.node_id().unwrap(), Availability::Pause)
-        .await
-        .unwrap();
-    manager
-        .set_availability(second.node_id().unwrap(), Availability::Drain)
-        .await
-        .unwrap();
+    manager.set_availability(first.node_id().unwrap(), Availability::Pause).await.unwrap();
+    manager.set_availability(second.node_id().unwrap(), Availability::Drain).await.unwrap();
     eventually("the drained node to have no tasks", async || {
-        ensure!(
-            second.executor.running().is_empty(),
-            "{} run",
-            second.executor.running().len()
-        );
+        ensure!(second.executor.running().is_empty(), "{} run", second.executor.running().len());
         Ok(())
     })
     .await

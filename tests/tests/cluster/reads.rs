@@ -12,9 +12,7 @@ const WRITERS: usize = 6;
 const FAILED_WRITES_MAX: usize = 50;
 
 fn get(name: &str) -> Request<GetServiceRequest> {
-    Request::new(GetServiceRequest {
-        key: name.to_owned(),
-    })
+    Request::new(GetServiceRequest { key: name.to_owned() })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

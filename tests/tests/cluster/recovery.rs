@@ -12,18 +12,13 @@ async fn recovery_is_completed_if_the_client_disconnects() {
     let machine = &cluster.machines[0];
     let mut status = machine.daemon().unwrap().view();
     let mut client = DaemonClient::new(machine.channel().await.unwrap());
-    let request = ForceNewClusterRequest {
-        force: true,
-        ..ForceNewClusterRequest::default()
-    };
+    let request = ForceNewClusterRequest { force: true, ..ForceNewClusterRequest::default() };
     tokio::select! {
         recovered = client.force_new_cluster(request) => panic!("{recovered:?}"),
         _ = status.wait_for(|status| status.state == LocalNodeState::Pending) => {}
     }
     drop(client);
-    eventually("the manager", async || machine.self_view().await)
-        .await
-        .unwrap();
+    eventually("the manager", async || machine.self_view().await).await.unwrap();
     machine.create_service("web", 1).await.unwrap();
     cluster.running("web", 1).await.unwrap();
     cluster.shutdown().await;

@@ -7,16 +7,9 @@ async fn restarted_swarm_keeps_its_state() {
     let mut cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
     cluster.machines[0].create_service("web", 8).await.unwrap();
     cluster.running("web", 8).await.unwrap();
-    let containers: Vec<_> = cluster
-        .machines
-        .iter()
-        .map(|machine| machine.executor.running())
-        .collect();
-    let mut nodes: Vec<_> = cluster
-        .machines
-        .iter()
-        .map(|it| it.node_id().unwrap())
-        .collect();
+    let containers: Vec<_> =
+        cluster.machines.iter().map(|machine| machine.executor.running()).collect();
+    let mut nodes: Vec<_> = cluster.machines.iter().map(|it| it.node_id().unwrap()).collect();
     for machine in &mut cluster.machines {
         machine.power_off().await;
     }
@@ -28,11 +21,7 @@ async fn restarted_swarm_keeps_its_state() {
     for (machine, before) in cluster.machines.iter().zip(containers) {
         assert_eq!(machine.executor.running(), before, "{}", machine.name);
     }
-    let mut after: Vec<_> = cluster
-        .machines
-        .iter()
-        .map(|it| it.node_id().unwrap())
-        .collect();
+    let mut after: Vec<_> = cluster.machines.iter().map(|it| it.node_id().unwrap()).collect();
     nodes.sort_unstable();
     after.sort_unstable();
     assert_eq!(nodes, after, "all nodes keep their IDs");
@@ -44,11 +33,7 @@ async fn restarted_swarm_keeps_its_state() {
 async fn is_ready(cluster: &Cluster, id: NodeId) -> anyhow::Result<bool> {
     let nodes = cluster.a_manager().await?.nodes().await?;
     let mut ready = nodes.iter().filter(|it| state(it) == NodeState::Ready);
-    Ok(ready.any(|it| {
-        it.node
-            .as_ref()
-            .is_some_and(|node| node.id == id.to_string())
-    }))
+    Ok(ready.any(|it| it.node.as_ref().is_some_and(|node| node.id == id.to_string())))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,10 +95,8 @@ async fn state_of_a_newer_version_is_kept() {
     let files = identity::NodeFiles::open(state_dir.join("certificates")).unwrap();
     let key = files.key_file().unwrap().unwrap().raft_dek().unwrap();
     let key = raft::DataKey::new(*key.unwrap().bytes());
-    let newer = types::Cluster {
-        feature_level: types::FEATURE_LEVEL + 1,
-        ..types::testing::cluster()
-    };
+    let newer =
+        types::Cluster { feature_level: types::FEATURE_LEVEL + 1, ..types::testing::cluster() };
     let change = store::codec::encode_transaction(&store::Transaction {
         now: types::Timestamp::from_secs(1),
         actions: vec![store::Action::Update(newer.into())],

@@ -6,10 +6,7 @@ use super::*;
 fn ensure_worker(machine: &Machine) -> anyhow::Result<()> {
     let view = machine.daemon()?.view().borrow().clone();
     let role = view.member.as_ref().map(|member| member.role);
-    ensure!(
-        role == Some(NodeRole::Worker) && view.state == LocalNodeState::Active,
-        "{view:?}"
-    );
+    ensure!(role == Some(NodeRole::Worker) && view.state == LocalNodeState::Active, "{view:?}");
     Ok(())
 }
 
@@ -26,10 +23,7 @@ async fn promotion_and_demotion_keep_tasks_running() {
     manager.set_role(node, NodeRole::Manager).await.unwrap();
     eventually("the new manager to respond and be reachable", async || {
         let view = worker.self_view().await?;
-        ensure!(
-            view.node.is_some_and(|node| node.manager_status.is_some()),
-            "not announced"
-        );
+        ensure!(view.node.is_some_and(|node| node.manager_status.is_some()), "not announced");
         let view = worker.daemon()?.view().borrow().clone();
         ensure!(view.state == LocalNodeState::Active, "{view:?}");
         Ok(())
@@ -42,10 +36,7 @@ async fn promotion_and_demotion_keep_tasks_running() {
     manager.set_role(node, NodeRole::Worker).await.unwrap();
     eventually("the manager to be a worker", async || {
         ensure_worker(worker)?;
-        ensure!(
-            worker.self_view().await.is_err(),
-            "it still responds as manager"
-        );
+        ensure!(worker.self_view().await.is_err(), "it still responds as manager");
         Ok(())
     })
     .await
@@ -53,11 +44,7 @@ async fn promotion_and_demotion_keep_tasks_running() {
     cluster.running("web", 12).await.unwrap();
     let running = worker.executor.running();
     for (task, number) in containers {
-        assert_eq!(
-            running.get(&task),
-            Some(&number),
-            "its containers kept running"
-        );
+        assert_eq!(running.get(&task), Some(&number), "its containers kept running");
     }
     cluster.shutdown().await;
 }
@@ -69,24 +56,17 @@ async fn leader_can_be_demoted_unless_it_is_the_last_manager() {
     let (demoted, other) = (&cluster.machines[leader], &cluster.machines[1 - leader]);
     let node = demoted.node_id().unwrap();
     demoted.set_role(node, NodeRole::Worker).await.unwrap();
-    eventually("the previous leader to be a worker", async || {
-        ensure_worker(demoted)
-    })
-    .await
-    .unwrap();
+    eventually("the previous leader to be a worker", async || ensure_worker(demoted))
+        .await
+        .unwrap();
     cluster.ready(2).await.unwrap();
     other.create_service("web", 2).await.unwrap();
     cluster.running("web", 2).await.unwrap();
-    let last = other
-        .set_role(other.node_id().unwrap(), NodeRole::Worker)
-        .await
-        .unwrap_err();
+    let last = other.set_role(other.node_id().unwrap(), NodeRole::Worker).await.unwrap_err();
     assert!(last.to_string().contains("last manager"), "{last}");
     // Promote it again: it joins the Raft group with a new member ID.
     other.set_role(node, NodeRole::Manager).await.unwrap();
-    eventually("two managers", async || demoted.self_view().await.map(drop))
-        .await
-        .unwrap();
+    eventually("two managers", async || demoted.self_view().await.map(drop)).await.unwrap();
     demoted.scale("web", 4).await.unwrap();
     cluster.running("web", 4).await.unwrap();
     cluster.shutdown().await;
@@ -100,15 +80,10 @@ async fn manager_demoted_while_offline_returns_as_worker() {
     let node = cluster.machines[2].node_id().unwrap();
     cluster.machines[2].power_off().await;
     let other = cluster.leader().await.unwrap();
-    cluster.machines[other]
-        .set_role(node, NodeRole::Worker)
-        .await
-        .unwrap();
+    cluster.machines[other].set_role(node, NodeRole::Worker).await.unwrap();
     eventually("the group to continue without it", async || {
         let nodes = cluster.machines[other].nodes().await?;
-        let members = nodes
-            .iter()
-            .filter_map(|it| it.node.as_ref()?.manager_status.as_ref());
+        let members = nodes.iter().filter_map(|it| it.node.as_ref()?.manager_status.as_ref());
         let members = members.count();
         ensure!(members == 2, "{members} managers");
         Ok(())
@@ -116,11 +91,7 @@ async fn manager_demoted_while_offline_returns_as_worker() {
     .await
     .unwrap();
     cluster.machines[2].power_on().await.unwrap();
-    eventually("it to be a worker", async || {
-        ensure_worker(&cluster.machines[2])
-    })
-    .await
-    .unwrap();
+    eventually("it to be a worker", async || ensure_worker(&cluster.machines[2])).await.unwrap();
     cluster.ready(3).await.unwrap();
     cluster.machines[other].scale("web", 6).await.unwrap();
     cluster.running("web", 6).await.unwrap();

@@ -14,10 +14,7 @@ use types::{ClusterSpec, NodeRole};
 const LIFE: Duration = Duration::from_secs(6);
 
 fn spec() -> ClusterSpec {
-    ClusterSpec {
-        node_cert_expiry: LIFE,
-        ..ClusterSpec::default()
-    }
+    ClusterSpec { node_cert_expiry: LIFE, ..ClusterSpec::default() }
 }
 
 /// Waits for a status of the node.
@@ -27,10 +24,7 @@ async fn status(
 ) -> LocalNodeStatus {
     let mut view = machine.daemon.as_ref().unwrap().view();
     let reached = tokio::time::timeout(TIMEOUT, view.wait_for(wanted)).await;
-    reached
-        .expect("the status changes in time")
-        .unwrap()
-        .clone()
+    reached.expect("the status changes in time").unwrap().clone()
 }
 
 /// Waits until the node reports this error, or has left the swarm.
@@ -88,10 +82,7 @@ async fn removed_node_can_join_again() {
         if is_off {
             cluster.machines[1].power_off().await;
         }
-        let request = RemoveNodeRequest {
-            key: node_id.to_string(),
-            force: true,
-        };
+        let request = RemoveNodeRequest { key: node_id.to_string(), force: true };
         let mut control = cluster.machines[0].control().await.unwrap();
         control.remove_node(request).await.unwrap();
         if is_off {
@@ -168,9 +159,6 @@ async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
     cluster.machines[0].create_service("next", 2).await.unwrap();
     cluster.running("next", 2).await.unwrap();
     let running = cluster.machines[1].executor.running();
-    assert!(
-        known.iter().all(|it| running.contains_key(it.0)),
-        "{running:?}"
-    );
+    assert!(known.iter().all(|it| running.contains_key(it.0)), "{running:?}");
     cluster.shutdown().await;
 }

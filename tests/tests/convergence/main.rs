@@ -25,16 +25,7 @@ use self::random::Random;
 const STEPS: usize = 80;
 
 fn image(random: &mut Random) -> String {
-    let behaviors = [
-        "",
-        "",
-        "",
-        "+stop@3s",
-        "+start@2s",
-        "+fail@4s",
-        "+exit@5s",
-        "+reject",
-    ];
+    let behaviors = ["", "", "", "+stop@3s", "+start@2s", "+fail@4s", "+exit@5s", "+reject"];
     let behavior = random.one(behaviors);
     format!("v{}{behavior}", random.roll(4))
 }
@@ -85,28 +76,21 @@ fn change(spec: &mut ServiceSpec, random: &mut Random) {
             Arc::make_mut(&mut spec.task).container.image = image(random).into();
         }
         5 if !spec.mode.is_global() => {
-            spec.mode = ServiceMode::Replicated {
-                replicas: random.roll(7),
-            };
+            spec.mode = ServiceMode::Replicated { replicas: random.roll(7) };
         }
         _ => Arc::make_mut(&mut spec.task).container.image = image(random).into(),
     }
 }
 
 fn new_service(world: &mut World, random: &mut Random, number: usize) {
-    let mut spec = ServiceSpec {
-        name: format!("s{number}"),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { name: format!("s{number}"), ..ServiceSpec::default() };
     let task = Arc::make_mut(&mut spec.task);
     task.container.image = image(random).into();
     task.resources.reservations.nano_cpus = random.roll(3) * 250_000_000;
     spec.mode = if random.chance(4) {
         ServiceMode::Global {}
     } else {
-        ServiceMode::Replicated {
-            replicas: random.roll(7),
-        }
+        ServiceMode::Replicated { replicas: random.roll(7) }
     };
     for _ in 0..3 {
         change(&mut spec, random);
@@ -154,19 +138,13 @@ fn step(world: &mut World, random: &mut Random, number: usize) {
         }
         8 => world.set_node_state(node, NodeState::Ready),
         9 => {
-            let all = [
-                Availability::Active,
-                Availability::Pause,
-                Availability::Drain,
-            ];
+            let all = [Availability::Active, Availability::Pause, Availability::Drain];
             let to = random.one(all);
             world.edit_node(node, |node| node.spec.availability = to);
         }
         10 => {
             let zone = random.roll(3).to_string();
-            world.edit_node(node, |node| {
-                drop(node.spec.labels.insert("zone".into(), zone))
-            });
+            world.edit_node(node, |node| drop(node.spec.labels.insert("zone".into(), zone)));
         }
         11 if random.chance(2) && nodes(world).len() > 2 => world.remove_node(node),
         12 if nodes(world).len() < 6 => drop(world.add_node(&Machine::default())),
@@ -183,11 +161,7 @@ fn step(world: &mut World, random: &mut Random, number: usize) {
         return;
     }
     world.advance(Duration::from_millis(random.roll(4000)));
-    assert_eq!(
-        Audit::overcommitted(world.state()),
-        [],
-        "tasks reserve more than a node has"
-    );
+    assert_eq!(Audit::overcommitted(world.state()), [], "tasks reserve more than a node has");
 }
 
 /// Removes all problems: nodes are ready, resources suffice, and all services have a working spec.
@@ -202,9 +176,7 @@ fn heal(world: &mut World) {
     for service in services(world) {
         world.update_service(service, |spec| {
             spec.labels.remove(AUTOSCALE);
-            spec.labels
-                .entry(UPDATE_STEPS.into())
-                .and_modify(|steps| *steps = "50%:1s".into());
+            spec.labels.entry(UPDATE_STEPS.into()).and_modify(|steps| *steps = "50%:1s".into());
             let task = Arc::make_mut(&mut spec.task);
             task.container.image = "good".into();
             task.placement.constraints.clear();
@@ -225,11 +197,7 @@ fn divergence(world: &World) -> Vec<String> {
             continue;
         };
         if task.spec.container.image != "good" {
-            wrong.push(format!(
-                "{} still runs {}",
-                task.name(),
-                task.spec.container.image
-            ));
+            wrong.push(format!("{} still runs {}", task.name(), task.spec.container.image));
         }
         let position = (task.slot, (task.slot == 0).then_some(node));
         filled.entry(task.service_id).or_default().push(position);
@@ -240,10 +208,7 @@ fn divergence(world: &World) -> Vec<String> {
         let running = found.len();
         found.dedup();
         if found.len() != running {
-            wrong.push(format!(
-                "{}: several run in one slot: {found:?}",
-                service.spec.name
-            ));
+            wrong.push(format!("{}: several run in one slot: {found:?}", service.spec.name));
         }
         let wanted = match service.spec.mode {
             ServiceMode::Replicated { replicas } => {
@@ -254,25 +219,17 @@ fn divergence(world: &World) -> Vec<String> {
             }
             ServiceMode::Global {} => {
                 let nodes = state.nodes();
-                nodes
-                    .filter(|node| node.spec.availability == Availability::Active)
-                    .count()
+                nodes.filter(|node| node.spec.availability == Availability::Active).count()
             }
         };
         if running != wanted {
-            wrong.push(format!(
-                "{}: {running} of {wanted} run: {found:?}",
-                service.spec.name
-            ));
+            wrong.push(format!("{}: {running} of {wanted} run: {found:?}", service.spec.name));
         }
         if service.trial.is_some() || service.rebalancing.is_active() {
             wrong.push(format!("{:?} {:?}", service.trial, service.rebalancing));
         }
         if let Some(update) = &service.update_status
-            && !matches!(
-                update.state,
-                UpdateState::Completed | UpdateState::RollbackCompleted
-            )
+            && !matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted)
         {
             wrong.push(format!("{}: {update:?}", service.spec.name));
         }
@@ -300,9 +257,7 @@ fn run(seed: u64) {
     world.add_node(&Machine::default());
     let is_balanced = (0..5).any(|_| {
         let before = world.workers().running();
-        services(&world)
-            .into_iter()
-            .for_each(|id| world.rebalance_service(id));
+        services(&world).into_iter().for_each(|id| world.rebalance_service(id));
         world.advance(Duration::from_secs(400));
         world.workers().running() == before
     });
@@ -319,36 +274,20 @@ fn run(seed: u64) {
     }
     world.split_leadership();
     world.advance(Duration::from_secs(60));
-    assert_eq!(
-        divergence(&world),
-        Vec::<String>::new(),
-        "after a moment with two leaders"
-    );
+    assert_eq!(divergence(&world), Vec::<String>::new(), "after a moment with two leaders");
 
     let drained = nodes(&world)[0];
     world.edit_node(drained, |node| node.spec.availability = Availability::Drain);
     world.advance(Duration::from_secs(120));
-    let left = world
-        .workers()
-        .running()
-        .into_iter()
-        .filter(|(node, _)| *node == drained);
+    let left = world.workers().running().into_iter().filter(|(node, _)| *node == drained);
     assert_eq!(left.count(), 0, "a drained node has no tasks");
-    assert_eq!(
-        divergence(&world),
-        Vec::<String>::new(),
-        "after draining a node"
-    );
+    assert_eq!(divergence(&world), Vec::<String>::new(), "after draining a node");
 
     for service in services(&world) {
         world.remove_service(service);
     }
     world.advance(Duration::from_secs(60));
-    assert_eq!(
-        world.state().tasks().count(),
-        0,
-        "tasks of removed services are deleted"
-    );
+    assert_eq!(world.state().tasks().count(), 0, "tasks of removed services are deleted");
     assert_eq!(world.workers().running(), []);
 }
 
@@ -398,10 +337,7 @@ fn scheduled_job_runs_once_at_each_time_of_a_year() {
     world.advance(Duration::from_secs(73_000));
     let mut spec = ServiceSpec {
         name: "backup".to_owned(),
-        mode: ServiceMode::ReplicatedJob {
-            max_concurrent: 1,
-            total_completions: 1,
-        },
+        mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 },
         schedule: Some(Schedule {
             expression: "30 2,8,14,20 * * *".to_owned(),
             timezone: "Europe/Berlin".to_owned(),

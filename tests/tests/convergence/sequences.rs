@@ -27,9 +27,7 @@ type Violation = (&'static str, String);
 fn run(commands: &[Command]) -> Result<(), Violation> {
     let result = catch_unwind(|| {
         let mut operator = Operator::default();
-        commands
-            .iter()
-            .try_for_each(|command| operator.issue(command))?;
+        commands.iter().try_for_each(|command| operator.issue(command))?;
         operator.heal()
     });
     result.unwrap_or_else(|_| Err(("no panic", "see above".to_owned())))
@@ -57,9 +55,7 @@ fn check(seed: u64) -> Option<String> {
     let commands = command::sequence(&mut Random(seed));
     let violation = run(&commands).err()?;
     let (commands, (rule, problem)) = shrink(commands, violation);
-    Some(format!(
-        "SEED={seed} breaks \"{rule}\": {problem}\n{commands:?}"
-    ))
+    Some(format!("SEED={seed} breaks \"{rule}\": {problem}\n{commands:?}"))
 }
 
 #[test]
@@ -73,9 +69,8 @@ fn no_sequence_of_commands_takes_down_the_version_that_works() {
     };
     let started = Instant::now();
     let seeds = seeds.take_while(|_| limit.is_none_or(|limit| started.elapsed() < limit));
-    let reports: Vec<_> = seeds
-        .map(|seed| check(seed).inspect(|report| eprintln!("{report}")))
-        .collect();
+    let reports: Vec<_> =
+        seeds.map(|seed| check(seed).inspect(|report| eprintln!("{report}"))).collect();
     eprintln!("{} sequences", reports.len());
     assert_eq!(reports.iter().flatten().count(), 0, "sequences break rules");
 }

@@ -24,9 +24,8 @@ pub(crate) const NO_MESSAGE: &[u8] = &[0xff];
 /// The root certificates of the cluster.
 pub(crate) async fn roots(machine: &Machine) -> RootBundle {
     let stranger = bootstrap_channel(&machine.advertise_addr().unwrap()).await;
-    let response = CaClient::new(stranger.unwrap())
-        .get_root_certificate(GetRootCertificateRequest {})
-        .await;
+    let response =
+        CaClient::new(stranger.unwrap()).get_root_certificate(GetRootCertificateRequest {}).await;
     RootBundle::from_pem(response.unwrap().into_inner().bundle_pem).unwrap()
 }
 
@@ -45,9 +44,7 @@ pub(crate) async fn try_join(machine: &Machine, token: &str) -> Result<Identity,
         token: token.to_owned(),
         ..Default::default()
     };
-    let issued = CaClient::new(stranger(machine).await)
-        .issue_node_certificate(request)
-        .await?;
+    let issued = CaClient::new(stranger(machine).await).issue_node_certificate(request).await?;
     let chain = issued.into_inner().chain_pem;
     Ok(Identity::new(key, &chain, roots).unwrap())
 }
@@ -65,9 +62,7 @@ pub(crate) async fn as_node(identity: &Identity, machine: &Machine) -> Channel {
     let tls = Tls::new(Some(identity.clone())).unwrap();
     let addr = machine.advertise_addr().unwrap();
     let options = DialOptions::default();
-    tls.connect(&addr, ExpectRole::Manager, &options)
-        .await
-        .unwrap()
+    tls.connect(&addr, ExpectRole::Manager, &options).await.unwrap()
 }
 
 /// Creates a remote client.
@@ -98,9 +93,7 @@ pub(crate) async fn call(
     message: &[u8],
 ) -> Result<(), Status> {
     let mut grpc = tonic::client::Grpc::new(channel.clone());
-    grpc.ready()
-        .await
-        .map_err(|e| Status::from_error(Box::new(e)))?;
+    grpc.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
     let message = Bytes::copy_from_slice(message);
     let request = Request::new(futures::stream::iter([message]));
     let asking = async {

@@ -16,10 +16,7 @@ async fn only_operators_see_join_tokens() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
     let mut local = machine.control().await.unwrap();
-    let made = CreateJoinTokenRequest {
-        name: "batch".to_owned(),
-        ..Default::default()
-    };
+    let made = CreateJoinTokenRequest { name: "batch".to_owned(), ..Default::default() };
     local.create_join_token(made).await.unwrap();
     for (role, sees) in [(ClientRole::Reader, false), (ClientRole::Operator, true)] {
         let credential = client(machine, &role.to_string(), role).await;
@@ -32,9 +29,7 @@ async fn only_operators_see_join_tokens() {
         let tokens = response.unwrap().into_inner().tokens;
         assert_eq!(tokens.len(), 1);
         assert_eq!(tokens[0].token.is_empty(), !sees, "{role}");
-        let rotated = control
-            .rotate_join_token(RotateJoinTokenRequest::default())
-            .await;
+        let rotated = control.rotate_join_token(RotateJoinTokenRequest::default()).await;
         assert_eq!(rotated.is_ok(), sees, "{role}");
     }
     cluster.shutdown().await;
@@ -47,27 +42,17 @@ async fn revocation_closes_client_connections() {
     machine.create_service("web", 1).await.unwrap();
     let credential = client(machine, "ci", ClientRole::Operator).await;
     let mut control = ControlClient::new(as_client(&credential, machine).await);
-    let watch = WatchServiceRequest {
-        key: "web".to_owned(),
-    };
+    let watch = WatchServiceRequest { key: "web".to_owned() };
     let mut progress = control.watch_service(watch).await.unwrap().into_inner();
     progress.message().await.unwrap().unwrap();
     let key = "ci".to_owned();
     let mut local = machine.control().await.unwrap();
-    local
-        .remove_client(RemoveClientRequest { key })
-        .await
-        .unwrap();
+    local.remove_client(RemoveClientRequest { key }).await.unwrap();
     // The stream may contain another change before it ends.
     let ended = async { while let Ok(Some(_)) = progress.message().await {} };
-    tokio::time::timeout(swarm_tests::cluster::TIMEOUT, ended)
-        .await
-        .unwrap();
+    tokio::time::timeout(swarm_tests::cluster::TIMEOUT, ended).await.unwrap();
     eventually("the refusal", async || {
-        let refused = control
-            .clone()
-            .list_nodes(ListNodesRequest::default())
-            .await;
+        let refused = control.clone().list_nodes(ListNodesRequest::default()).await;
         let status = refused.expect_err("it is revoked");
         anyhow::ensure!(status.code() == Code::PermissionDenied, "{status}");
         anyhow::ensure!(status.message().contains("is not registered"), "{status}");

@@ -40,30 +40,14 @@ async fn dial(from: SocketAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
 #[expect(clippy::too_many_lines, reason = "one attack in sequential steps")]
 async fn floods_do_not_interrupt_leader_or_writes() {
     let limit = getrlimit(Resource::Nofile);
-    let wanted = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
+    let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
     setrlimit(Resource::Nofile, wanted).unwrap();
     // Attackers and managers share the CPUs. The test checks isolation at the port, not the speed
     // of this machine.
-    let timing = RaftTiming {
-        heartbeat_ms: 100,
-        election_min_ms: 1000,
-        election_max_ms: 1500,
-    };
-    let cluster = Cluster::new()
-        .managers(3)
-        .timing(timing)
-        .start()
-        .await
-        .unwrap();
+    let timing = RaftTiming { heartbeat_ms: 100, election_min_ms: 1000, election_max_ms: 1500 };
+    let cluster = Cluster::new().managers(3).timing(timing).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    let target: SocketAddr = cluster.machines[leader]
-        .advertise_addr()
-        .unwrap()
-        .parse()
-        .unwrap();
+    let target: SocketAddr = cluster.machines[leader].advertise_addr().unwrap().parse().unwrap();
     let roots = roots(&cluster.machines[leader]).await;
     let mut flood = JoinSet::new();
     for number in 0..SILENT {
@@ -97,10 +81,7 @@ async fn floods_do_not_interrupt_leader_or_writes() {
     let writing = async {
         for number in 0..WRITES {
             let machine = &cluster.machines[number % 3];
-            machine
-                .create_service(&format!("s{number}"), 0)
-                .await
-                .unwrap();
+            machine.create_service(&format!("s{number}"), 0).await.unwrap();
             let views = cluster.machines[leader].self_view().await.unwrap();
             assert!(views.leader, "the leader changed at write {number}");
         }
@@ -111,10 +92,7 @@ async fn floods_do_not_interrupt_leader_or_writes() {
         }
     };
     tokio::time::timeout(2 * TIMEOUT, writing).await.unwrap();
-    println!(
-        "{} anonymous handshakes during the test",
-        made.load(Ordering::Relaxed)
-    );
+    println!("{} anonymous handshakes during the test", made.load(Ordering::Relaxed));
     flood.shutdown().await;
     // A new node can join while the attack is still being cleaned up.
     let mut cluster = cluster;

@@ -19,11 +19,7 @@ use crate::caller::{call, roots, try_join};
 /// A certificate with the real names, signed by another CA.
 fn forged(cluster_id: ClusterId, node_id: NodeId, root: &RootCa) -> (PrivateKey, String) {
     let key = PrivateKey::generate().unwrap();
-    let subject = Subject {
-        cluster_id,
-        role: NodeRole::Manager,
-        node_id,
-    };
+    let subject = Subject { cluster_id, role: NodeRole::Manager, node_id };
     let day = Duration::from_secs(86_400);
     let csr = key.csr_pem().unwrap();
     let chain = root.issue(&csr, &subject, day, Timestamp::now()).unwrap();
@@ -60,9 +56,7 @@ async fn certificate_of_another_root_is_rejected() {
     };
     // The alert with the reason is lost if the connection closes first.
     assert!(
-        refused
-            .as_ref()
-            .is_none_or(|why| *why == CertificateRejection::OurCertificate),
+        refused.as_ref().is_none_or(|why| *why == CertificateRejection::OurCertificate),
         "{refused:?}"
     );
     cluster.shutdown().await;
@@ -122,13 +116,11 @@ async fn revoked_and_used_tokens_are_rejected() {
     let revoked = create("revoked", None, None).await;
     try_join(machine, &once).await.unwrap();
     refused(&once, "used up").await;
-    eventually("the end of the token", async || {
-        match try_join(machine, &brief).await {
-            Ok(_) => anyhow::bail!("it is still valid"),
-            Err(status) => {
-                anyhow::ensure!(status.message().contains("expired"), "{status}");
-                Ok(())
-            }
+    eventually("the end of the token", async || match try_join(machine, &brief).await {
+        Ok(_) => anyhow::bail!("it is still valid"),
+        Err(status) => {
+            anyhow::ensure!(status.message().contains("expired"), "{status}");
+            Ok(())
         }
     })
     .await
@@ -193,13 +185,7 @@ async fn old_tls_versions_and_weak_ciphers_are_rejected() {
         &["-tls1_1", "-alpn", "h2"],
         &["-tls1", "-alpn", "h2"],
         // If a client offers both versions, the server selects TLS 1.3 or fails: no downgrade.
-        &[
-            "-tls1_3",
-            "-alpn",
-            "h2",
-            "-ciphersuites",
-            "TLS_AES_128_CCM_8_SHA256",
-        ],
+        &["-tls1_3", "-alpn", "h2", "-ciphersuites", "TLS_AES_128_CCM_8_SHA256"],
         &["-tls1_3", "-alpn", "http/1.1"],
     ] {
         let words = connect(arguments).await;

@@ -21,10 +21,7 @@ async fn demoted_manager_has_worker_permissions() {
     let channel = as_node(&stolen, &cluster.machines[manager]).await;
     let mut raft = RaftClient::new(channel.clone());
     raft.health(HealthRequest {}).await.unwrap();
-    cluster.machines[manager]
-        .set_role(stolen.node_id(), NodeRole::Worker)
-        .await
-        .unwrap();
+    cluster.machines[manager].set_role(stolen.node_id(), NodeRole::Worker).await.unwrap();
     eventually("the refusal", async || {
         let refused = raft.clone().health(HealthRequest {}).await;
         let Err(status) = refused else {
@@ -70,10 +67,7 @@ async fn removed_node_is_rejected_immediately_with_reason() {
     let path = "/swarm.dispatcher.v1.Dispatcher/Session";
     let status = call(&channel, path, NO_MESSAGE).await.unwrap_err();
     assert_ne!(status.code(), Code::PermissionDenied, "{status}");
-    let request = RemoveNodeRequest {
-        key: identity.node_id().to_string(),
-        force: true,
-    };
+    let request = RemoveNodeRequest { key: identity.node_id().to_string(), force: true };
     let mut control = machine.control().await.unwrap();
     control.remove_node(request).await.unwrap();
     for path in [path, "/swarm.ca.v1.Ca/GetRootCertificate"] {

@@ -53,11 +53,7 @@ async fn is_authorized(channel: &Channel, path: &'static str) -> bool {
     match call(channel, path, NO_MESSAGE).await {
         Err(status) => {
             let is_refused = status.message().contains("may not call");
-            assert_eq!(
-                is_refused,
-                status.code() == Code::PermissionDenied,
-                "{status:?}"
-            );
+            assert_eq!(is_refused, status.code() == Code::PermissionDenied, "{status:?}");
             !is_refused
         }
         Ok(()) => true,

@@ -39,9 +39,7 @@ async fn workers_can_only_call_worker_rpcs() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let identity = join(&cluster, NodeRole::Worker).await;
     let channel = as_node(&identity, &cluster.machines[0]).await;
-    let others = proto::RPCS
-        .iter()
-        .filter(|path| !ATTACKED_BELOW.contains(path));
+    let others = proto::RPCS.iter().filter(|path| !ATTACKED_BELOW.contains(path));
     for path in others {
         let refused = call(&channel, path, &[]).await;
         let status = refused.expect_err(path);
@@ -60,10 +58,8 @@ async fn renewal_cannot_change_node_or_role() {
     let mut client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
     // The request contains neither node ID nor role: both come from the certificate.
     let key = identity::PrivateKey::generate().unwrap();
-    let request = IssueNodeCertificateRequest {
-        csr_pem: key.csr_pem().unwrap(),
-        ..Default::default()
-    };
+    let request =
+        IssueNodeCertificateRequest { csr_pem: key.csr_pem().unwrap(), ..Default::default() };
     let issued = client.issue_node_certificate(request).await.unwrap();
     let issued = issued.into_inner();
     assert_eq!(issued.node_id, identity.node_id().to_string());
@@ -115,47 +111,29 @@ struct Session {
 impl Session {
     async fn open(channel: &Channel) -> Self {
         let (orders, messages) = mpsc::channel(16);
-        let description = objects::NodeDescription {
-            hostname: "hostile".to_owned(),
-            ..Default::default()
-        };
-        let register = wire::Register {
-            description: Some(description),
-            ..Default::default()
-        };
+        let description =
+            objects::NodeDescription { hostname: "hostile".to_owned(), ..Default::default() };
+        let register = wire::Register { description: Some(description), ..Default::default() };
         let message = agent_message::Message::Register(register);
         orders.send(wrap(message)).await.unwrap();
         let mut client = DispatcherClient::new(channel.clone());
         let received = client.session(ReceiverStream::new(messages)).await;
-        Self {
-            orders,
-            received: received.unwrap().into_inner(),
-        }
+        Self { orders, received: received.unwrap().into_inner() }
     }
 
     async fn report(&self, sequence: u64, task: &Task, state: TaskState) {
-        let status = types::TaskStatus {
-            state,
-            message: "owned".to_owned(),
-            ..task.status.clone()
-        };
-        let report = wire::TaskReport {
-            task_id: task.id.to_string(),
-            status: Some((&status).into()),
-        };
-        let batch = wire::StatusBatch {
-            sequence,
-            reports: vec![report],
-        };
+        let status =
+            types::TaskStatus { state, message: "owned".to_owned(), ..task.status.clone() };
+        let report =
+            wire::TaskReport { task_id: task.id.to_string(), status: Some((&status).into()) };
+        let batch = wire::StatusBatch { sequence, reports: vec![report] };
         let message = agent_message::Message::Statuses(batch);
         self.orders.send(wrap(message)).await.unwrap();
     }
 
     async fn request_image(&self, task: &Task) {
-        let request = wire::ImageRequest {
-            task_id: task.id.to_string(),
-            ..wire::ImageRequest::default()
-        };
+        let request =
+            wire::ImageRequest { task_id: task.id.to_string(), ..wire::ImageRequest::default() };
         let message = agent_message::Message::ImageRequest(request);
         self.orders.send(wrap(message)).await.unwrap();
     }
@@ -167,9 +145,7 @@ impl Session {
 }
 
 fn wrap(message: agent_message::Message) -> wire::AgentMessage {
-    wire::AgentMessage {
-        message: Some(message),
-    }
+    wire::AgentMessage { message: Some(message) }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -287,10 +263,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     // It does not receive requests for the logs of other tasks.
     let received = tokio::time::timeout(Duration::from_millis(200), orders.message()).await;
     if let Ok(Ok(Some(order))) = received {
-        assert!(
-            !matches!(order.message, Some(broker_message::Message::Open(_))),
-            "{order:?}"
-        );
+        assert!(!matches!(order.message, Some(broker_message::Message::Open(_))), "{order:?}");
     }
     cluster.shutdown().await;
 }

@@ -107,9 +107,7 @@ async fn separated_managers_answer_within_the_election_timeout() {
         let cluster = Simulation::start(3, 0).await;
         write_and_read(&cluster, "before", 3, Duration::ZERO).await;
         let index = (cluster.wait_for_leader().await + step) % 3;
-        cluster
-            .network
-            .partition(&[&[cluster.managers[index].node_id]]);
+        cluster.network.partition(&[&[cluster.managers[index].node_id]]);
         let api = manager(&cluster, index).api();
         for number in 0..4 {
             let start = Instant::now();
@@ -131,9 +129,7 @@ async fn new_leader_continues_with_a_large_state() {
     let old = cluster.wait_for_leader().await;
     let waiting = |it: &Simulation, index: usize| {
         let state = manager(it, index).store().state();
-        let tasks = state
-            .tasks()
-            .filter(|it| it.status.state == TaskState::Pending);
+        let tasks = state.tasks().filter(|it| it.status.state == TaskState::Pending);
         tasks.filter(|task| !task.status.err.is_empty()).count()
     };
     for name in ["a", "b", "c", "d"] {

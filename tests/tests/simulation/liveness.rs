@@ -47,15 +47,11 @@ async fn settle(cluster: &Simulation) {
 
 /// States of the workers according to the leader.
 fn states(cluster: &Simulation) -> Vec<NodeState> {
-    let leader = cluster
-        .leader()
-        .and_then(|it| cluster.managers[it].manager());
+    let leader = cluster.leader().and_then(|it| cluster.managers[it].manager());
     let state = leader.map(|leader| leader.store().state());
     let node = |id| Some(state.as_ref()?.node(id)?.status.state);
     let workers = cluster.workers.iter();
-    workers
-        .filter_map(|machine| node(machine.node_id))
-        .collect()
+    workers.filter_map(|machine| node(machine.node_id)).collect()
 }
 
 /// Lets time pass, and checks that no container is replaced.
@@ -115,10 +111,7 @@ async fn containers_survive_loss_of_quorum() {
         let elected_at = Instant::now();
         settle(&cluster).await;
         let took = elected_at.elapsed();
-        assert!(
-            took < Duration::from_secs(1),
-            "{what}: reconnected after {took:?}"
-        );
+        assert!(took < Duration::from_secs(1), "{what}: reconnected after {took:?}");
         pass(&cluster, AFTERWARD, &running, &what).await;
     }
 }
@@ -144,10 +137,7 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
         })
         .await;
     let all = containers(&cluster);
-    assert!(
-        running.iter().all(|it| all.get(it.0) == Some(it.1)),
-        "its containers run"
-    );
+    assert!(running.iter().all(|it| all.get(it.0) == Some(it.1)), "its containers run");
     tokio::time::sleep(Duration::from_secs(50)).await;
     cluster.network.partition(&[]);
     // The surplus is stopped.
@@ -161,13 +151,7 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
 async fn failed_machines_lose_their_tasks_after_their_daemon() {
     let (mut cluster, running) = start(1).await;
     cluster.workers[0].kill();
-    pass(
-        &cluster,
-        Duration::from_secs(60),
-        &running,
-        "the daemon is off",
-    )
-    .await;
+    pass(&cluster, Duration::from_secs(60), &running, "the daemon is off").await;
     let failed = cluster.workers[0].node_id;
     cluster.workers[0].crash();
     cluster

@@ -35,11 +35,7 @@ fn has_containers(cluster: &Simulation) -> bool {
 async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
     let mut cluster = Simulation::start(3, 5).await;
     cluster.create_service("web", 10).await;
-    cluster
-        .until("all tasks run", |it| {
-            nodes(it).len() == 10 && has_containers(it)
-        })
-        .await;
+    cluster.until("all tasks run", |it| nodes(it).len() == 10 && has_containers(it)).await;
     let used: BTreeSet<NodeId> = nodes(&cluster).into_iter().collect();
     assert_eq!(used.len(), 5, "tasks are spread over all workers");
 
@@ -64,10 +60,7 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
         })
         .await;
     let running = cluster.workers[2].executor.running();
-    assert!(
-        kept.iter().all(|it| running.get(it.0) == Some(it.1)),
-        "other tasks are not affected"
-    );
+    assert!(kept.iter().all(|it| running.get(it.0) == Some(it.1)), "other tasks are not affected");
 
     cluster.restart(old).await;
     cluster
@@ -85,11 +78,7 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
 async fn restarted_worker_keeps_its_containers() {
     let mut cluster = Simulation::start(1, 2).await;
     cluster.create_service("web", 4).await;
-    cluster
-        .until("all tasks run", |it| {
-            nodes(it).len() == 4 && has_containers(it)
-        })
-        .await;
+    cluster.until("all tasks run", |it| nodes(it).len() == 4 && has_containers(it)).await;
     let before = cluster.workers[0].executor.running();
     let managers = cluster.addrs();
     cluster.workers[0].restart(managers);
@@ -114,14 +103,10 @@ async fn separated_leader_is_replaced_and_follows_again() {
     let separated = cluster.managers[old].node_id;
     cluster.network.partition(&[&[separated]]);
     cluster
-        .until("the others elect a leader", |it| {
-            it.leader().is_some_and(|leader| leader != old)
-        })
+        .until("the others elect a leader", |it| it.leader().is_some_and(|leader| leader != old))
         .await;
     cluster.create_service("web", 2).await;
-    cluster
-        .until("the tasks run", |it| nodes(it).len() == 2)
-        .await;
+    cluster.until("the tasks run", |it| nodes(it).len() == 2).await;
     let old = cluster.managers[old].manager().unwrap();
     assert!(old.store().state().service_by_name("web").is_none());
     cluster.network.partition(&[]);
@@ -136,9 +121,7 @@ async fn separated_leader_is_replaced_and_follows_again() {
 async fn status_contains_every_leader_loop() {
     let cluster = Simulation::start(1, 1).await;
     cluster.create_service("web", 1).await;
-    cluster
-        .until("the task runs", |it| nodes(it).len() == 1)
-        .await;
+    cluster.until("the task runs", |it| nodes(it).len() == 1).await;
     let manager = cluster.managers[0].manager().unwrap();
     let names = LOOPS.iter().map(|it| it.name);
     assert!(manager.status().loops.iter().map(|it| it.name).eq(names));
@@ -152,10 +135,7 @@ async fn status_contains_every_leader_loop() {
         })
         .await;
     let errors: Vec<_> = manager.status().loops;
-    let errors: Vec<_> = errors
-        .iter()
-        .filter_map(|it| it.last_error.as_ref())
-        .collect();
+    let errors: Vec<_> = errors.iter().filter_map(|it| it.last_error.as_ref()).collect();
     assert!(errors.is_empty(), "{errors:?}");
 }
 

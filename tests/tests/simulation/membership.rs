@@ -87,12 +87,7 @@ impl Sequence {
     /// Removes a demoted node, even if it does not respond.
     async fn remove(&mut self, id: NodeId) {
         let leader = self.leader().await;
-        drop(
-            self.manager(leader)
-                .api()
-                .remove_node(id.as_str(), true)
-                .await,
-        );
+        drop(self.manager(leader).api().remove_node(id.as_str(), true).await);
     }
 
     async fn repair(&mut self) {
@@ -106,10 +101,7 @@ impl Sequence {
     }
 
     fn separate(&self) {
-        let nodes = self
-            .separated
-            .iter()
-            .map(|it| [self.cluster.managers[*it].node_id]);
+        let nodes = self.separated.iter().map(|it| [self.cluster.managers[*it].node_id]);
         let nodes: Vec<[NodeId; 1]> = nodes.collect();
         let groups: Vec<&[NodeId]> = nodes.iter().map(<[NodeId; 1]>::as_slice).collect();
         self.cluster.network.partition(&groups);
@@ -131,18 +123,14 @@ impl Sequence {
     fn connected(&self) -> impl Iterator<Item = usize> {
         let machines = self.cluster.managers.iter().enumerate();
         let running = machines.filter(|(_, it)| it.manager().is_some());
-        running
-            .map(|(index, _)| index)
-            .filter(|index| !self.separated.contains(index))
+        running.map(|(index, _)| index).filter(|index| !self.separated.contains(index))
     }
 
     /// Whether the other managers are a quorum without this machine, at each step of the changes in
     /// progress: the remaining voters must outnumber all members that do not respond.
     fn is_expendable(&self, index: usize) -> bool {
         let others = self.connected().filter(|it| *it != index);
-        let alive: BTreeSet<u64> = others
-            .map(|it| self.manager(it).raft().member_id())
-            .collect();
+        let alive: BTreeSet<u64> = others.map(|it| self.manager(it).raft().member_id()).collect();
         self.connected().all(|it| {
             let manager = self.manager(it);
             let (status, state) = (manager.raft().current_status(), manager.store().state());
@@ -211,11 +199,7 @@ impl Sequence {
             let voters: BTreeSet<(u64, bool)> =
                 status.members.iter().map(|it| (it.id, it.voter)).collect();
             let member = |node: &Node| {
-                let machine = self
-                    .cluster
-                    .managers
-                    .iter()
-                    .find(|it| it.node_id == node.id)?;
+                let machine = self.cluster.managers.iter().find(|it| it.node_id == node.id)?;
                 Some((machine.manager()?.raft().member_id(), true))
             };
             let managers = || state.nodes().filter(|it| it.spec.role == NodeRole::Manager);
@@ -235,10 +219,7 @@ impl Sequence {
         let leader = self.leader().await;
         let state = self.manager(leader).store().state();
         for name in &self.written {
-            assert!(
-                state.service_by_name(name).is_some(),
-                "service {name} is lost"
-            );
+            assert!(state.service_by_name(name).is_some(), "service {name} is lost");
         }
     }
 }
@@ -327,11 +308,7 @@ async fn dead_manager_can_be_demoted_and_removed() {
     let node = manager.api().get_node(id.as_str()).unwrap().node;
     let mut spec = node.spec.clone();
     spec.role = NodeRole::Worker;
-    manager
-        .api()
-        .update_node(id, node.meta.version, spec)
-        .await
-        .unwrap();
+    manager.api().update_node(id, node.meta.version, spec).await.unwrap();
     manager.api().remove_node(id.as_str(), true).await.unwrap();
     assert_eq!(manager.raft().current_status().members.len(), 2);
     assert!(manager.store().state().node(id).is_none());

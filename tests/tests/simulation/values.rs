@@ -21,9 +21,7 @@ fn specs() -> Vec<(String, TaskSpec)> {
     };
     let numbers = (1..=Signal::MAX).map(|number| number.to_string());
     for signal in Signal::names().chain(numbers) {
-        add(&signal, &|spec| {
-            spec.container.stop_signal = (&*signal).into()
-        });
+        add(&signal, &|spec| spec.container.stop_signal = (&*signal).into());
     }
     for name in Capability::names().chain(["ALL".to_owned()]) {
         add(&name, &|spec| {

@@ -22,13 +22,9 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Boots a number of machines.
     pub(crate) fn boot(system: &System, dir: &Path, count: u8) -> Result<Self> {
-        let machines: Result<_> = (1..=count)
-            .map(|number| Machine::new(number, system, dir))
-            .collect();
-        let mut cluster = Self {
-            machines: machines?,
-            members: 0,
-        };
+        let machines: Result<_> =
+            (1..=count).map(|number| Machine::new(number, system, dir)).collect();
+        let mut cluster = Self { machines: machines?, members: 0 };
         cluster.measure("boot", |cluster| {
             for machine in &mut cluster.machines {
                 machine.power_on()?;
@@ -57,11 +53,8 @@ impl Cluster {
         let token = first.run("swarmctl join-token --quiet manager")?;
         // The client stops waiting after 20 s, but the node continues to join.
         let joining = "test \"$(swarmctl info --format '{{.Swarm.LocalNodeState}}')\" != inactive";
-        let join = format!(
-            "swarmctl join --token {} {} || {joining}",
-            token.trim(),
-            first.address()
-        );
+        let join =
+            format!("swarmctl join --token {} {} || {joining}", token.trim(), first.address());
         for machine in others {
             machine.wait_until("swarmctl info", CHANGE_MAX)?;
             let start = Instant::now();
@@ -126,10 +119,7 @@ impl Cluster {
         let list = "swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}' | grep Leader";
         let leader = machine.run(list)?;
         let name = leader.split_whitespace().next().unwrap_or_default();
-        let index = self
-            .machines
-            .iter()
-            .position(|machine| machine.name() == name);
+        let index = self.machines.iter().position(|machine| machine.name() == name);
         index.with_context(|| format!("unknown leader {leader:?}"))
     }
 
@@ -154,11 +144,7 @@ pub(crate) fn wait_for_user<'a>(machines: impl IntoIterator<Item = &'a Machine>)
     let pid = std::fs::read_link("/proc/self")?;
     println!("\nThe machines are running. To use them in another terminal:");
     for machine in machines {
-        println!(
-            "    nsenter --net --target {} ssh root@{}",
-            pid.display(),
-            machine.address()
-        );
+        println!("    nsenter --net --target {} ssh root@{}", pid.display(), machine.address());
     }
     println!("The service is at port {WEB_PORT} of these addresses.");
     println!("Press Ctrl-C to remove everything.");

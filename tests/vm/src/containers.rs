@@ -15,19 +15,13 @@ pub(crate) fn published_port_is_reachable_from_outside(cluster: &mut Cluster) ->
     for machine in &cluster.machines {
         let page = machine.fetch(WEB_PORT, "/whoami")?;
         // The routing mesh preserves the address of the client.
-        ensure!(
-            page.contains("client=10.0.0.254"),
-            "{}: {page}",
-            machine.name()
-        );
+        ensure!(page.contains("client=10.0.0.254"), "{}: {page}", machine.name());
     }
     Ok(())
 }
 
 pub(crate) fn limits_are_enforced(cluster: &mut Cluster) -> Result<()> {
-    let [machine, ..] = &cluster.machines[..] else {
-        unreachable!()
-    };
+    let [machine, ..] = &cluster.machines[..] else { unreachable!() };
     // A shell exits when it cannot create a process, so an inner one reaches the limit.
     machine.run(
         "swarmctl service create --quiet --name limited --constraint node.hostname==n1 \
@@ -87,9 +81,7 @@ pub(crate) fn local_containers_survive_a_reboot(cluster: &mut Cluster) -> Result
 }
 
 pub(crate) fn containers_survive_package_upgrade(cluster: &mut Cluster) -> Result<()> {
-    let [_, machine, ..] = &cluster.machines[..] else {
-        unreachable!()
-    };
+    let [_, machine, ..] = &cluster.machines[..] else { unreachable!() };
     let daemon = "systemctl show --property MainPID swarmd";
     let containers = "pgrep -x web";
     let before = (machine.run(daemon)?, machine.run(containers)?);
@@ -97,10 +89,7 @@ pub(crate) fn containers_survive_package_upgrade(cluster: &mut Cluster) -> Resul
     machine.fetch(WEB_PORT, "/whoami")?;
     machine.wait_until("swarmctl node ls", CHANGE_MAX)?;
     let after = (machine.run(daemon)?, machine.run(containers)?);
-    ensure!(
-        before.0 != after.0,
-        "the daemon was not replaced: {after:?}"
-    );
+    ensure!(before.0 != after.0, "the daemon was not replaced: {after:?}");
     ensure!(before.1 == after.1, "{before:?} became {after:?}");
     Ok(())
 }

@@ -25,18 +25,12 @@ pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Clust
         )?;
         cluster.restore()?;
     }
-    for (machine, expected) in cluster
-        .machines
-        .iter()
-        .zip(["kernel", "user space", "kernel"])
-    {
+    for (machine, expected) in cluster.machines.iter().zip(["kernel", "user space", "kernel"]) {
         let used = machine.run("swarmctl info --format '{{.WireGuard}}'")?;
         ensure!(used.trim() == expected, "{}: {used}", machine.name());
     }
     let capture = Capture::start()?;
-    let [first, ..] = &cluster.machines[..] else {
-        unreachable!()
-    };
+    let [first, ..] = &cluster.machines[..] else { unreachable!() };
     first.run(&format!(
         "swarmctl network create --opt encrypted sealed &&
          swarmctl service create --quiet --name sealed --mode global --network sealed busybox:1 \

@@ -8,10 +8,7 @@ use crate::cluster::{CHANGE_MAX, Cluster};
 
 /// Waits until the service responds through this machine.
 fn wait_served(machine: &Machine) -> Result<()> {
-    wait_for("the service", || {
-        Ok(Ok(machine.fetch(WEB_PORT, "/whoami")?))
-    })
-    .map(drop)
+    wait_for("the service", || Ok(Ok(machine.fetch(WEB_PORT, "/whoami")?))).map(drop)
 }
 
 /// Waits until the cluster, as this machine sees it, lists a node with this status.

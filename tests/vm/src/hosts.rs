@@ -36,22 +36,14 @@ struct Prepared {
 
 /// Runs `swarm-vm hosts DIRECTORY RELEASE-SITE [--keep] [NAME...]`.
 pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
-    let mut file = || {
-        words
-            .next()
-            .map(PathBuf::from)
-            .context("usage: swarm-vm hosts DIRECTORY RELEASE-SITE")
-    };
+    let mut file =
+        || words.next().map(PathBuf::from).context("usage: swarm-vm hosts DIRECTORY RELEASE-SITE");
     let dir = file()?;
     let site = file()?;
     let (keep, selected): (Vec<_>, Vec<_>) = words.partition(|word| word == "--keep");
     let hosts = select(&selected)?.into_iter().map(|(host, number)| {
         let system = System::of_server(&dir, host.name, &host.server, number)?;
-        Ok(Prepared {
-            host,
-            number,
-            system,
-        })
+        Ok(Prepared { host, number, system })
     });
     let hosts = hosts.collect::<Result<Vec<_>>>()?;
     let machines = dir.join("machines");
@@ -60,25 +52,15 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     let hub = Hub::start(&machines)?;
     publish(&hub, &find_archive(&site)?, "x86_64")?;
     let mut programs = vec![("amd64", PathBuf::from(busybox::PROGRAM))];
-    if let Some(arm) = hosts
-        .iter()
-        .find(|prepared| matches!(prepared.host.server, Server::Arm))
-    {
+    if let Some(arm) = hosts.iter().find(|prepared| matches!(prepared.host.server, Server::Arm)) {
         let archive = std::env::var_os(ARM_ARCHIVE_VAR).context(ARM_ARCHIVE_VAR)?;
         publish(&hub, Path::new(&archive), "aarch64")?;
         programs.push(("arm64", arm.system.dir().join("busybox")));
     }
     let mut results = Results::default();
     for [manager, worker] in hosts.as_chunks().0 {
-        let nodes = [
-            Node::start(manager, &machines)?,
-            Node::start(worker, &machines)?,
-        ];
-        let pair = Pair {
-            nodes,
-            hub: &hub,
-            programs: &programs,
-        };
+        let nodes = [Node::start(manager, &machines)?, Node::start(worker, &machines)?];
+        let pair = Pair { nodes, hub: &hub, programs: &programs };
         let name = format!("{} with {}", manager.host.name, worker.host.name);
         results.record(&name, || pair.test());
         if !keep.is_empty() {
@@ -102,15 +84,11 @@ fn select(words: &[String]) -> Result<Vec<(&'static Host, u8)>> {
     }
     let is_named =
         |host: &Host| words.is_empty() || words.iter().any(|word| host.name.contains(word));
-    let (mut hosts, others): (Vec<_>, Vec<_>) = HOSTS
-        .iter()
-        .zip(FIRST_NUMBER..)
-        .partition(|(host, _)| is_named(host));
+    let (mut hosts, others): (Vec<_>, Vec<_>) =
+        HOSTS.iter().zip(FIRST_NUMBER..).partition(|(host, _)| is_named(host));
     if hosts.len() % 2 == 1 {
         // The Arm machine needs a build of its own. If no other one is left, a host runs twice.
-        let peer = others
-            .into_iter()
-            .find(|(host, _)| !matches!(host.server, Server::Arm));
+        let peer = others.into_iter().find(|(host, _)| !matches!(host.server, Server::Arm));
         hosts.insert(hosts.len() - 1, peer.unwrap_or(hosts[0]));
     }
     Ok(hosts)
@@ -118,9 +96,7 @@ fn select(words: &[String]) -> Result<Vec<(&'static Host, u8)>> {
 
 fn find_archive(site: &Path) -> Result<PathBuf> {
     let mut files = std::fs::read_dir(site)?.flatten().map(|entry| entry.path());
-    files
-        .find(|file| file.extension() == Some("gz".as_ref()))
-        .context("the release has no archive")
+    files.find(|file| file.extension() == Some("gz".as_ref())).context("the release has no archive")
 }
 
 /// Offers an archive as `ARCHITECTURE.tar`. Emulated machines would decompress it slowly.

@@ -41,9 +41,7 @@ impl Fresh {
              -cert '{keys}/server.crt' -key '{keys}/server.key'"
         );
         let server = Server::start(&self.dir, "server", &line)?;
-        eventually("the server", || {
-            Ok(TcpStream::connect((SERVER, 443)).is_ok())
-        })?;
+        eventually("the server", || Ok(TcpStream::connect((SERVER, 443)).is_ok()))?;
         Ok(server)
     }
 }
@@ -72,10 +70,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     let publish = |change: &str| {
         let script = format!("rm -rf ./*; cp \"$1\"/* .; {change}");
         let mut shell = Command::new("sh");
-        run(shell
-            .current_dir(&site)
-            .args(["-ec", &script, "sh"])
-            .arg(&fresh.site))
+        run(shell.current_dir(&site).args(["-ec", &script, "sh"]).arg(&fresh.site))
     };
     let _server = fresh.serve(&site)?;
     // The machines of the cluster have the first numbers.
@@ -90,26 +85,16 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     let files = "find /etc /usr/local /var/lib /tmp -path /var/lib/sudo -prune -o -print | sort";
     let before = machine.run(files)?;
     let on_other_machine = format!("{{ echo 'uname() {{ echo riscv64; }}'; {download}; }} | sh");
-    expect_error(
-        &machine,
-        &on_other_machine,
-        "no archive for this machine (riscv64)",
-    )?;
+    expect_error(&machine, &on_other_machine, "no archive for this machine (riscv64)")?;
     for (change, message) in [
         ("truncate -s -2 install.sh", "Syntax error"),
         ("echo >> SHA256SUMS", "is not signed"),
-        (
-            "truncate -s 1M swarmd-*.tar.gz",
-            "download the archive again",
-        ),
+        ("truncate -s 1M swarmd-*.tar.gz", "download the archive again"),
     ] {
         publish(change)?;
         expect_error(&machine, &install, message)?;
     }
-    ensure!(
-        machine.run(files)? == before,
-        "a failed installation left files"
-    );
+    ensure!(machine.run(files)? == before, "a failed installation left files");
 
     publish("")?;
     let start = Instant::now();
@@ -128,11 +113,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
 
     // The installed script has the address and the key of its release.
     publish(OTHER_KEY)?;
-    expect_error(
-        &machine,
-        "/usr/local/lib/swarmd/install.sh",
-        "is not signed",
-    )?;
+    expect_error(&machine, "/usr/local/lib/swarmd/install.sh", "is not signed")?;
     let processes = || anyhow::Ok((machine.run("pidof swarmd")?, machine.run("pidof web")?));
     let (daemon, container) = processes()?;
     publish(NEXT_RELEASE)?;

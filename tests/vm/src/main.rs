@@ -58,11 +58,7 @@ const WITHOUT_SWARM: &[Test] = &[
 
 /// Tests while the first machine is the only one in the swarm.
 const ON_ONE_NODE: &[Test] = &[
-    Test {
-        name: "limits_are_enforced",
-        is_basic: true,
-        run: containers::limits_are_enforced,
-    },
+    Test { name: "limits_are_enforced", is_basic: true, run: containers::limits_are_enforced },
     Test {
         name: "service_unit_does_not_restrict_containers",
         is_basic: true,
@@ -107,16 +103,8 @@ const ON_THREE_NODES: &[Test] = &[
         is_basic: false,
         run: failures::disconnected_node_returns,
     },
-    Test {
-        name: "leader_loses_power",
-        is_basic: false,
-        run: failures::leader_loses_power,
-    },
-    Test {
-        name: "each_node_reboots",
-        is_basic: false,
-        run: failures::each_node_reboots,
-    },
+    Test { name: "leader_loses_power", is_basic: false, run: failures::leader_loses_power },
+    Test { name: "each_node_reboots", is_basic: false, run: failures::each_node_reboots },
 ];
 
 /// Tests on machines without swarm. Vagrant is last, because its machines remain after a failure.
@@ -157,11 +145,8 @@ struct Options {
 
 impl Options {
     fn parse(mut words: impl Iterator<Item = String>) -> Result<Self> {
-        let mut file = || {
-            words
-                .next()
-                .context("usage: swarm-vm PACKAGE RUNTIME-TESTS RELEASE-SITE")
-        };
+        let mut file =
+            || words.next().context("usage: swarm-vm PACKAGE RUNTIME-TESTS RELEASE-SITE");
         let mut options = Self {
             package: file()?.into(),
             runtime: file()?.into(),
@@ -206,10 +191,7 @@ impl Options {
     }
 
     fn selects<T>(&self, test: &Test<T>) -> bool {
-        let is_named = self
-            .names
-            .iter()
-            .any(|name| test.name.contains(name.as_str()));
+        let is_named = self.names.iter().any(|name| test.name.contains(name.as_str()));
         is_named || self.names.is_empty() && !self.keep && (test.is_basic || !self.basic)
     }
 }
@@ -220,19 +202,13 @@ fn main() -> Result<()> {
         return hosts::run(words);
     }
     let options = Options::parse(words)?;
-    let dir = options
-        .package
-        .parent()
-        .context("a package has a directory")?;
+    let dir = options.package.parent().context("a package has a directory")?;
     let base = match Base::create(dir, options.release) {
         Ok(base) => base,
         Err(error) => {
             println!("missing: cannot download Debian packages: {error:#} (virtual machines)");
             // A skipped test counts as passed.
-            let results = Results {
-                passed: 1,
-                ..Results::default()
-            };
+            let results = Results { passed: 1, ..Results::default() };
             return results.finish();
         }
     };
@@ -258,12 +234,7 @@ fn main() -> Result<()> {
     let Some(system) = fresh else {
         return results.finish();
     };
-    let mut fresh = Fresh {
-        system,
-        site: options.site.clone(),
-        hypervisor,
-        dir: machines,
-    };
+    let mut fresh = Fresh { system, site: options.site.clone(), hypervisor, dir: machines };
     for test in on_fresh {
         results.record(test.name, || (test.run)(&mut fresh));
     }
@@ -357,10 +328,7 @@ impl Results {
         for (name, _) in failed {
             println!("    {name}");
         }
-        println!(
-            "\ntest result: FAILED. {passed} passed; {} failed",
-            failed.len()
-        );
+        println!("\ntest result: FAILED. {passed} passed; {} failed", failed.len());
         std::process::exit(1);
     }
 }

@@ -35,20 +35,15 @@ fn run(cluster: &Cluster, selection: &str) -> Result<()> {
     let machines = &cluster.machines;
     let program = format!("SWARM_BIN_DIR=/usr/bin /root/{PROGRAM}");
     let list = machines[0].run(&format!("{program} --list --format terse {selection}"))?;
-    let tests: Vec<&str> = list
-        .lines()
-        .filter_map(|it| it.strip_suffix(": test"))
-        .collect();
+    let tests: Vec<&str> = list.lines().filter_map(|it| it.strip_suffix(": test")).collect();
     ensure!(tests.len() >= machines.len(), "{selection}: {tests:?}");
     std::thread::scope(|scope| {
         let runs = machines.iter().enumerate().map(|(index, machine)| {
             let part = tests.iter().skip(index).step_by(machines.len());
             let part: Vec<&str> = part.copied().collect();
             // Tests of devices need a block device and an I/O scheduler with weights.
-            let script = format!(
-                "modprobe -a loop bfq && {program} --exact {} 2>&1",
-                part.join(" ")
-            );
+            let script =
+                format!("modprobe -a loop bfq && {program} --exact {} 2>&1", part.join(" "));
             scope.spawn(move || machine.run_within(&script, TESTS_MAX))
         });
         let runs: Vec<_> = runs.collect();

@@ -77,10 +77,7 @@ pub(crate) fn daemon_starts_when_its_problem_is_solved(cluster: &mut Cluster) ->
 
 /// The script that installs swarm on other distributions.
 pub(crate) fn install_script() -> PathBuf {
-    PathBuf::from(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../deploy/install.sh"
-    ))
+    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/install.sh"))
 }
 
 pub(crate) fn install_script_reads_drop_ins(cluster: &mut Cluster) -> Result<()> {

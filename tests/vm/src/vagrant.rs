@@ -35,9 +35,8 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
         }
     };
     let server = fresh.serve(&fresh.site)?;
-    let archive = run(Command::new("sh")
-        .args(["-c", "echo swarmd-*.tar.gz"])
-        .current_dir(&fresh.site))?;
+    let archive =
+        run(Command::new("sh").args(["-c", "echo swarmd-*.tar.gz"]).current_dir(&fresh.site))?;
     let archive = archive.trim();
     let url = format!("https://{SERVER}/{archive}");
     let host = Hypervisor::start(&system, &fresh.system, &fresh.dir)?;
@@ -73,9 +72,7 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
     // The machine returns as the same node, and downloads its archive.
     let downloads = || server.output().matches(&format!("{archive}\n")).count();
     let before = downloads();
-    let output = vagrant.step(&format!(
-        "SWARM_ARCHIVE={url} vagrant up --provision worker-2"
-    ))?;
+    let output = vagrant.step(&format!("SWARM_ARCHIVE={url} vagrant up --provision worker-2"))?;
     ensure!(output.contains("is already installed"), "{output}");
     ensure!(downloads() == before + 1, "{}", server.output());
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
@@ -94,13 +91,8 @@ fn create_checkout(checkout: &Path, url: &str) -> Result<()> {
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
     run(Command::new("cp").args(["-r", deploy]).arg(checkout))?;
     // The developer's own machines.
-    run(Command::new("rm")
-        .arg("-rf")
-        .arg(checkout.join("deploy/vagrant/.vagrant")))?;
-    Ok(std::fs::write(
-        checkout.join("deploy/build.sh"),
-        BUILD.replace("URL", url),
-    )?)
+    run(Command::new("rm").arg("-rf").arg(checkout.join("deploy/vagrant/.vagrant")))?;
+    Ok(std::fs::write(checkout.join("deploy/build.sh"), BUILD.replace("URL", url))?)
 }
 
 /// Waits until these machines answer several requests in a row at the published port.
@@ -133,8 +125,7 @@ impl Vagrant<'_> {
 
     fn on_manager(&self, script: &str) -> Result<()> {
         let script = script.replace('\'', "'\\''");
-        self.run(&format!("vagrant ssh manager-1 -c '{script}' -- -T"))
-            .map(drop)
+        self.run(&format!("vagrant ssh manager-1 -c '{script}' -- -T")).map(drop)
     }
 
     /// Waits until a command prints these words. The machine repeats it, because Vagrant starts slowly.

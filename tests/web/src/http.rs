@@ -60,10 +60,8 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
         if let Some(key) = &request.websocket_key {
             return crate::websocket::echo(reader, key).map(|()| None);
         }
-        let received = std::io::copy(
-            &mut Read::take(&mut reader, request.body_bytes),
-            &mut std::io::sink(),
-        )?;
+        let received =
+            std::io::copy(&mut Read::take(&mut reader, request.body_bytes), &mut std::io::sink())?;
         let response = response(&request, received, from, service);
         let keep_alive = request.keep_alive && !service.is_ending() && response.exit.is_none();
         write(&client, &response, keep_alive)?;
@@ -125,16 +123,9 @@ fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
 fn response(request: &Request, received: u64, from: SocketAddr, service: &Service) -> Response {
     let mut words = request.line.split(' ');
     let (method, path) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
-    let after = |prefix: &str| {
-        path.strip_prefix(prefix)
-            .and_then(|n| n.parse::<u64>().ok())
-    };
-    let mut response = Response {
-        status: "200 OK",
-        body: String::new(),
-        padding_bytes: 0,
-        exit: None,
-    };
+    let after = |prefix: &str| path.strip_prefix(prefix).and_then(|n| n.parse::<u64>().ok());
+    let mut response =
+        Response { status: "200 OK", body: String::new(), padding_bytes: 0, exit: None };
     let greeting = || {
         let Service { host, version, .. } = service;
         format!("hello from {host}, version {version}\n")
@@ -155,10 +146,8 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
         std::thread::sleep(Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
         response.body = greeting();
     } else if let Some(time_ms) = after("/busy/") {
-        let (start, time) = (
-            std::time::Instant::now(),
-            Duration::from_millis(time_ms.min(SLOW_MS_MAX)),
-        );
+        let (start, time) =
+            (std::time::Instant::now(), Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
         while start.elapsed() < time {
             std::hint::spin_loop();
         }
@@ -185,10 +174,7 @@ fn write(mut client: &TcpStream, response: &Response, keep_alive: bool) -> std::
          Connection: {keep_alive}\r\n\r\n{body}"
     );
     client.write_all(head.as_bytes())?;
-    std::io::copy(
-        &mut Read::take(std::io::repeat(b'.'), response.padding_bytes),
-        &mut client,
-    )?;
+    std::io::copy(&mut Read::take(std::io::repeat(b'.'), response.padding_bytes), &mut client)?;
     client.flush()
 }
 
@@ -202,8 +188,5 @@ pub(crate) fn check(port: u16) -> std::io::Result<()> {
     if status.starts_with("HTTP/1.1 200 ") {
         return Ok(());
     }
-    Err(std::io::Error::other(format!(
-        "unhealthy: {}",
-        status.trim_end()
-    )))
+    Err(std::io::Error::other(format!("unhealthy: {}", status.trim_end())))
 }

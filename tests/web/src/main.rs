@@ -52,10 +52,7 @@ impl Service {
     /// The response with the addresses of both sides.
     fn whoami(&self, client: SocketAddr) -> String {
         let Self { host, version, .. } = self;
-        format!(
-            "host={host} version={version} client={}\n",
-            client.ip().to_canonical()
-        )
+        format!("host={host} version={version} client={}\n", client.ip().to_canonical())
     }
 }
 
@@ -78,15 +75,10 @@ fn main() -> std::io::Result<()> {
         is_ending: AtomicBool::new(false),
     });
     handle_signals(Arc::clone(&service))?;
-    let start = env("START_SECONDS", "0")
-        .parse()
-        .map(Duration::try_from_secs_f64);
+    let start = env("START_SECONDS", "0").parse().map(Duration::try_from_secs_f64);
     std::thread::sleep(start.ok().and_then(Result::ok).unwrap_or_default());
     let listener = listen(port)?;
-    log(&format!(
-        "{} version {} listens on {port}",
-        service.host, service.version
-    ));
+    log(&format!("{} version {} listens on {port}", service.host, service.version));
     message::serve(&service, port);
     for client in listener.incoming() {
         match client {

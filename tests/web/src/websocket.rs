@@ -11,10 +11,8 @@ const WHOLE_TEXT: u8 = 0x81;
 
 /// Accepts the upgrade. Any other frame than a text of up to 125 bytes ends the connection.
 pub(crate) fn echo(mut client: BufReader<TcpStream>, key: &str) -> io::Result<()> {
-    let accept = BASE64_STANDARD.encode(digest(
-        &SHA1_FOR_LEGACY_USE_ONLY,
-        format!("{key}{GUID}").as_bytes(),
-    ));
+    let accept = BASE64_STANDARD
+        .encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, format!("{key}{GUID}").as_bytes()));
     client.get_ref().set_read_timeout(None)?;
     write!(
         client.get_ref(),
@@ -28,10 +26,7 @@ pub(crate) fn echo(mut client: BufReader<TcpStream>, key: &str) -> io::Result<()
             return Ok(());
         };
         let mut frame = vec![WHOLE_TEXT, length & 0x7f];
-        client
-            .by_ref()
-            .take(frame[1].into())
-            .read_to_end(&mut frame)?;
+        client.by_ref().take(frame[1].into()).read_to_end(&mut frame)?;
         for (byte, mask) in frame[2..].iter_mut().zip(mask.iter().cycle()) {
             *byte ^= mask;
         }

@@ -24,10 +24,7 @@ impl Agent {
     /// Creates an agent, which [`Self::run`] starts.
     #[must_use]
     pub fn new(options: Options) -> Self {
-        Self {
-            options,
-            leaving: CancellationToken::new(),
-        }
+        Self { options, leaving: CancellationToken::new() }
     }
 
     /// Must be canceled before shutdown if the node leaves the swarm permanently. The agent then tells
@@ -75,13 +72,8 @@ impl Agent {
             }
         };
         description.tls = Some((&*tls.borrow_and_update()).into());
-        let tasks = Tasks::resume(
-            executor.clone(),
-            files,
-            records,
-            endpoints.watch(),
-            system.clone(),
-        );
+        let tasks =
+            Tasks::resume(executor.clone(), files, records, endpoints.watch(), system.clone());
         let (sources, images) = images::channel(tasks.shared.contents.clone(), notices.subscribe());
         executor.set_image_sources(Arc::new(sources));
         let mut context = Context {
@@ -129,11 +121,7 @@ async fn keep_session(
         let register = proto::dispatcher::Register {
             description: Some(context.description.clone()),
             seal_key: context.tasks.shared.contents.seal_key().to_bytes(),
-            own_addresses: dialer
-                .own_addresses()
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
+            own_addresses: dialer.own_addresses().iter().map(ToString::to_string).collect(),
         };
         let addrs = context.managers.addrs();
         let search =
@@ -146,15 +134,9 @@ async fn keep_session(
             Ok(()) = announced.changed() => continue,
         };
         let started_at = Timestamp(established.started.recovered_at);
-        context
-            .announcements
-            .send_if_modified(|known| known.learn(started_at));
+        context.announcements.send_if_modified(|known| known.learn(started_at));
         let addr = established.addr.clone();
-        tracing::info!(
-            manager = addr,
-            session = established.started.session_id,
-            "session opened"
-        );
+        tracing::info!(manager = addr, session = established.started.session_id, "session opened");
         connected.send_replace(true);
         let ended = session::run(context, established, shutdown).await;
         connected.send_replace(false);

@@ -40,10 +40,7 @@ impl Announcement {
     pub(crate) fn learn(&mut self, recovered_at: Timestamp) -> bool {
         let is_later = recovered_at > self.recovered_at;
         if is_later {
-            *self = Self {
-                recovered_at,
-                managers: BTreeMap::new(),
-            };
+            *self = Self { recovered_at, managers: BTreeMap::new() };
         }
         is_later
     }
@@ -85,10 +82,7 @@ impl Node for AnnouncementService {
 
 /// Waits until the node knows a later recovery than `recovered_at`.
 pub(crate) async fn later(known: &mut watch::Receiver<Announcement>, recovered_at: Timestamp) {
-    let is_known = known
-        .wait_for(|known| known.recovered_at > recovered_at)
-        .await
-        .is_ok();
+    let is_known = known.wait_for(|known| known.recovered_at > recovered_at).await.is_ok();
     if !is_known {
         std::future::pending::<()>().await;
     }
@@ -100,10 +94,7 @@ mod tests {
 
     fn announcement(recovered_at: u64, managers: &[(u64, &str)]) -> Announcement {
         let managers = managers.iter().map(|(id, addr)| (*id, (*addr).to_owned()));
-        Announcement {
-            recovered_at: Timestamp(recovered_at),
-            managers: managers.collect(),
-        }
+        Announcement { recovered_at: Timestamp(recovered_at), managers: managers.collect() }
     }
 
     #[test]

@@ -50,10 +50,7 @@ impl Cursor {
     pub(crate) fn accept(&mut self, set: wire::Assignments) -> Result<Changes, Mismatch> {
         let is_complete = set.kind() == Kind::Complete;
         if !is_complete && self.at != Some(set.applies_to) {
-            return Err(Mismatch {
-                applies_to: set.applies_to,
-                have: self.at,
-            });
+            return Err(Mismatch { applies_to: set.applies_to, have: self.at });
         }
         self.at = Some(set.results_in);
         // An invalid trace is not a reason to reject a task.
@@ -127,34 +124,12 @@ mod tests {
     #[test]
     fn assignment_sets_must_be_consecutive() {
         let mut cursor = Cursor::default();
-        assert!(
-            cursor.accept(set(Kind::Incremental, 0, 1)).is_err(),
-            "there is no previous set"
-        );
-        assert!(
-            cursor
-                .accept(set(Kind::Complete, 0, 5))
-                .unwrap()
-                .is_complete
-        );
-        assert!(
-            !cursor
-                .accept(set(Kind::Incremental, 5, 6))
-                .unwrap()
-                .is_complete
-        );
+        assert!(cursor.accept(set(Kind::Incremental, 0, 1)).is_err(), "there is no previous set");
+        assert!(cursor.accept(set(Kind::Complete, 0, 5)).unwrap().is_complete);
+        assert!(!cursor.accept(set(Kind::Incremental, 5, 6)).unwrap().is_complete);
         let error = cursor.accept(set(Kind::Incremental, 7, 8)).unwrap_err();
-        assert_eq!(
-            error,
-            Mismatch {
-                applies_to: 7,
-                have: Some(6)
-            }
-        );
-        assert!(
-            cursor.accept(set(Kind::Incremental, 5, 6)).is_err(),
-            "a repeated set"
-        );
+        assert_eq!(error, Mismatch { applies_to: 7, have: Some(6) });
+        assert!(cursor.accept(set(Kind::Incremental, 5, 6)).is_err(), "a repeated set");
     }
 
     #[test]
@@ -165,14 +140,9 @@ mod tests {
             service_id: "no id".to_owned(),
             ..Default::default()
         };
-        let updates = [
-            Change::UpdateTask(Box::new(task)),
-            Change::RemoveTask("?".to_owned()),
-        ];
-        message.changes = updates
-            .map(|c| wire::AssignmentChange { change: Some(c) })
-            .into_iter()
-            .collect();
+        let updates = [Change::UpdateTask(Box::new(task)), Change::RemoveTask("?".to_owned())];
+        message.changes =
+            updates.map(|c| wire::AssignmentChange { change: Some(c) }).into_iter().collect();
         let changes = Cursor::default().accept(message).unwrap();
         assert_eq!(changes.unreadable[0].0, TaskId::from_number(3));
         assert!(changes.updates.is_empty() && changes.removals.is_empty());

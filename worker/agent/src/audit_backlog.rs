@@ -58,10 +58,7 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn new(journal: &Journal) -> Self {
-        let start = EventIndex {
-            number: 0,
-            ..journal.last()
-        };
+        let start = EventIndex { number: 0, ..journal.last() };
         Self {
             journal: journal.clone(),
             follower: journal.follow_all(),
@@ -158,9 +155,7 @@ impl Backlog {
         self.collect();
         let events = self.events.iter().take(count_max);
         let events = events.take_while(|(index, _)| *index <= last);
-        events
-            .filter_map(|(_, encoded)| decode_event(encoded).ok())
-            .collect()
+        events.filter_map(|(_, encoded)| decode_event(encoded).ok()).collect()
     }
 
     /// Removes the events that the leader has stored, and reports those that it will never receive.

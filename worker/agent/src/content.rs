@@ -74,11 +74,7 @@ fn key(
         "" => None,
         task => Some(task.parse().ok()?),
     };
-    let key = parse(&message.id).map(|id| ContentKey {
-        id,
-        version: message.version,
-        task,
-    });
+    let key = parse(&message.id).map(|id| ContentKey { id, version: message.version, task });
     if key.is_none() {
         tracing::error!(id = message.id, "ignored secret or config with invalid ID");
     }
@@ -92,11 +88,7 @@ mod tests {
     use super::*;
 
     fn key(id: String, version: u64) -> Option<wire::ContentKey> {
-        Some(wire::ContentKey {
-            id,
-            version,
-            task_id: String::new(),
-        })
+        Some(wire::ContentKey { id, version, task_id: String::new() })
     }
 
     #[test]

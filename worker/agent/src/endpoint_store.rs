@@ -75,10 +75,7 @@ impl EndpointStore {
             self.endpoints = EndpointTable::default();
         } else if self.can_append {
             // The next write reports the error.
-            self.can_append = self
-                .files
-                .append(FILE, &encode(changes.iter().cloned()))
-                .is_ok();
+            self.can_append = self.files.append(FILE, &encode(changes.iter().cloned())).is_ok();
         }
         for change in changes {
             if let Err(error) = take(&mut self.endpoints, change) {
@@ -88,8 +85,7 @@ impl EndpointStore {
         if is_complete && (self.endpoints != before || !self.can_append) {
             self.write();
         } else if !is_complete {
-            self.save_at
-                .get_or_insert_with(|| Instant::now() + SAVE_DELAY);
+            self.save_at.get_or_insert_with(|| Instant::now() + SAVE_DELAY);
         }
         // A complete set without networks is information too: the networks no longer wait.
         if is_complete || self.endpoints != before {
@@ -136,38 +132,28 @@ fn take(endpoints: &mut EndpointTable, change: Change) -> Result<(), ConvertErro
             endpoints.networks.insert(network.id, Arc::new(network));
         }
         Change::RemoveNetwork(text) => {
-            endpoints
-                .networks
-                .remove(&text.parse().map_err(id("remove_network"))?);
+            endpoints.networks.remove(&text.parse().map_err(id("remove_network"))?);
         }
         Change::UpdateEndpoint(endpoint) => {
             let endpoint = types::endpoint_table::TaskEndpoint::try_from(endpoint)?;
             endpoints.tasks.insert(endpoint.task, Arc::new(endpoint));
         }
         Change::RemoveEndpoint(text) => {
-            endpoints
-                .tasks
-                .remove(&text.parse().map_err(id("remove_endpoint"))?);
+            endpoints.tasks.remove(&text.parse().map_err(id("remove_endpoint"))?);
         }
         Change::UpdateService(service) => {
             let service = types::endpoint_table::ServiceEndpoint::try_from(service)?;
-            endpoints
-                .services
-                .insert(service.service, Arc::new(service));
+            endpoints.services.insert(service.service, Arc::new(service));
         }
         Change::RemoveService(text) => {
-            endpoints
-                .services
-                .remove(&text.parse().map_err(id("remove_service"))?);
+            endpoints.services.remove(&text.parse().map_err(id("remove_service"))?);
         }
         Change::UpdatePeer(peer) => {
             let peer = types::endpoint_table::Peer::try_from(peer)?;
             endpoints.peers.insert(peer.node, Arc::new(peer));
         }
         Change::RemovePeer(text) => {
-            endpoints
-                .peers
-                .remove(&text.parse().map_err(id("remove_peer"))?);
+            endpoints.peers.remove(&text.parse().map_err(id("remove_peer"))?);
         }
         Change::NetworkSettings(settings) => endpoints.settings = Some(settings.try_into()?),
         Change::UpdateTask(_)
@@ -211,15 +197,9 @@ fn encode(changes: impl Iterator<Item = Change>) -> Vec<u8> {
             // Keys are not stored on disk; the managers send them again.
             settings.gossip_keys.clear();
         }
-        wire::AssignmentChange {
-            change: Some(change),
-        }
+        wire::AssignmentChange { change: Some(change) }
     });
-    wire::Assignments {
-        changes: changes.collect(),
-        ..Default::default()
-    }
-    .encode_to_vec()
+    wire::Assignments { changes: changes.collect(), ..Default::default() }.encode_to_vec()
 }
 
 /// The table as changes.
@@ -230,24 +210,9 @@ fn changes(endpoints: &EndpointTable) -> impl Iterator<Item = Change> {
         .networks
         .values()
         .map(|one| Change::UpdateNetwork((&**one).into()))
-        .chain(
-            endpoints
-                .tasks
-                .values()
-                .map(|one| Change::UpdateEndpoint((&**one).into())),
-        )
-        .chain(
-            endpoints
-                .services
-                .values()
-                .map(|one| Change::UpdateService((&**one).into())),
-        )
-        .chain(
-            endpoints
-                .peers
-                .values()
-                .map(|one| Change::UpdatePeer((&**one).into())),
-        )
+        .chain(endpoints.tasks.values().map(|one| Change::UpdateEndpoint((&**one).into())))
+        .chain(endpoints.services.values().map(|one| Change::UpdateService((&**one).into())))
+        .chain(endpoints.peers.values().map(|one| Change::UpdatePeer((&**one).into())))
         .chain(settings)
 }
 

@@ -89,12 +89,7 @@ impl NodeEvents {
             is_waiting: false,
             sequence: 0,
         };
-        Self {
-            outbox: Arc::new(Mutex::new(outbox)),
-            backlog,
-            dir,
-            saving: Arc::default(),
-        }
+        Self { outbox: Arc::new(Mutex::new(outbox)), backlog, dir, saving: Arc::default() }
     }
 
     /// The journal whose events are sent.
@@ -123,9 +118,7 @@ impl NodeEvents {
         let (mut saved, mut has_failed) = (None, false);
         loop {
             let this = self.clone();
-            let result = self
-                .without_saving(blocking(move || this.save(saved)))
-                .await;
+            let result = self.without_saving(blocking(move || this.save(saved))).await;
             if let Err(error) = &result
                 && !has_failed
             {

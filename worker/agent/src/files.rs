@@ -80,15 +80,11 @@ impl Files {
     /// Extends a file that was written. Unlike a write, this can leave a part of the bytes.
     pub(crate) fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         match &self.0 {
-            Storage::Directory(path) => std::fs::File::options()
-                .append(true)
-                .open(path.join(name))?
-                .write_all(bytes),
+            Storage::Directory(path) => {
+                std::fs::File::options().append(true).open(path.join(name))?.write_all(bytes)
+            }
             Storage::Memory(files) => {
-                lock(files)
-                    .entry(name.to_owned())
-                    .or_default()
-                    .extend(bytes);
+                lock(files).entry(name.to_owned()).or_default().extend(bytes);
                 Ok(())
             }
         }

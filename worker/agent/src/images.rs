@@ -29,11 +29,7 @@ pub(crate) struct SessionSources {
 }
 
 enum Request {
-    Select {
-        message: wire::ImageRequest,
-        task: TaskId,
-        reply: oneshot::Sender<wire::ImageSource>,
-    },
+    Select { message: wire::ImageRequest, task: TaskId, reply: oneshot::Sender<wire::ImageSource> },
     Abandon(TaskId),
 }
 
@@ -49,25 +45,15 @@ pub(crate) fn channel(
     notices: watch::Receiver<Option<NodeNotice>>,
 ) -> (SessionSources, ImageRequests) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
-    let sources = SessionSources {
-        requests: sender,
-        contents,
-        notices,
-    };
-    let requests = ImageRequests {
-        requests,
-        waiting: BTreeMap::new(),
-    };
+    let sources = SessionSources { requests: sender, contents, notices };
+    let requests = ImageRequests { requests, waiting: BTreeMap::new() };
     (sources, requests)
 }
 
 /// The images that the node must keep, without invalid entries.
 pub(crate) fn copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
     let valid = copies.iter().filter_map(|copy| {
-        Some(ImageCopy {
-            name: copy.name.parse().ok()?,
-            sources: holders(&copy.sources),
-        })
+        Some(ImageCopy { name: copy.name.parse().ok()?, sources: holders(&copy.sources) })
     });
     valid.collect()
 }
@@ -88,10 +74,7 @@ impl ImageSources for SessionSources {
         };
         match self.request(task, request).await {
             Some(source) => self.source(task, source),
-            None => ImageSource::Registry {
-                credentials: None,
-                lost_on: vec![],
-            },
+            None => ImageSource::Registry { credentials: None, lost_on: vec![] },
         }
     }
 
@@ -124,10 +107,8 @@ impl ImageSources for SessionSources {
     }
 
     async fn signature_sources(&self, task: TaskId) -> SignatureSources {
-        let request = wire::ImageRequest {
-            needs_signatures: true,
-            ..wire::ImageRequest::default()
-        };
+        let request =
+            wire::ImageRequest { needs_signatures: true, ..wire::ImageRequest::default() };
         let response = self.request(task, request).await.unwrap_or_default();
         SignatureSources {
             nodes: holders(&response.holders),
@@ -144,15 +125,8 @@ impl SessionSources {
         request: wire::ImageRequest,
     ) -> Option<wire::ImageSource> {
         let (reply, response) = oneshot::channel();
-        let message = wire::ImageRequest {
-            task_id: task.to_string(),
-            ..request
-        };
-        let request = Request::Select {
-            message,
-            task,
-            reply,
-        };
+        let message = wire::ImageRequest { task_id: task.to_string(), ..request };
+        let request = Request::Select { message, task, reply };
         let source = async {
             self.requests.send(request).await.ok()?;
             response.await.ok()
@@ -166,10 +140,7 @@ impl SessionSources {
             return ImageSource::Node { id, addr };
         }
         let credentials = self.credentials(task, &source.credentials);
-        ImageSource::Registry {
-            credentials,
-            lost_on: source.lost_on,
-        }
+        ImageSource::Registry { credentials, lost_on: source.lost_on }
     }
 
     fn credentials(&self, task: TaskId, sealed: &[u8]) -> Option<Plain> {
@@ -187,11 +158,7 @@ impl ImageRequests {
     /// Waits for the next message to the managers. Cancel safe.
     pub(crate) async fn next(&mut self) -> wire::ImageRequest {
         match self.requests.recv().await {
-            Some(Request::Select {
-                message,
-                task,
-                reply,
-            }) => {
+            Some(Request::Select { message, task, reply }) => {
                 // Requests whose caller has given up.
                 self.waiting.retain(|_, (_, reply)| !reply.is_closed());
                 self.waiting.insert(task, (message.clone(), reply));
@@ -254,13 +221,7 @@ mod tests {
         let (sources, _requests) = channel(Contents::new(), watch::channel(None).1);
         let failed = BTreeSet::new();
         let source = sources.select(TaskId::from_number(7), &failed);
-        assert!(matches!(
-            source.await,
-            ImageSource::Registry {
-                credentials: None,
-                ..
-            }
-        ));
+        assert!(matches!(source.await, ImageSource::Registry { credentials: None, .. }));
         let unused = [NodeImage::default()];
         let removable = sources.removable(TaskId::from_number(7), &unused).await;
         assert!(removable.is_empty(), "a service may need the image");

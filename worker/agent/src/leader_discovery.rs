@@ -117,9 +117,7 @@ pub(crate) async fn search(
             contacted.remove(&addr);
             match result {
                 Ok(session) => return session,
-                Err(Failure::NotLeader {
-                    leader: Some(leader),
-                }) if leader != addr => {
+                Err(Failure::NotLeader { leader: Some(leader) }) if leader != addr => {
                     start(&leader, &mut contacted, &mut attempts);
                 }
                 Err(failure) => log(&addr, &failure, is_quick),
@@ -155,48 +153,26 @@ async fn open(
 ) -> Result<Established, Failure> {
     let channel = dialer.dial(addr).await.map_err(Failure::Dial)?;
     let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
-    let message = wire::AgentMessage {
-        message: Some(agent_message::Message::Register(register)),
-    };
-    outgoing
-        .try_send(message)
-        .expect("a new queue has capacity");
+    let message = wire::AgentMessage { message: Some(agent_message::Message::Register(register)) };
+    outgoing.try_send(message).expect("a new queue has capacity");
     let mut client =
         DispatcherClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut incoming = client
-        .session(ReceiverStream::new(queue))
-        .await
-        .map_err(refused)?
-        .into_inner();
-    let first = incoming
-        .message()
-        .await
-        .map_err(refused)?
-        .and_then(|m| m.message);
+    let mut incoming =
+        client.session(ReceiverStream::new(queue)).await.map_err(refused)?.into_inner();
+    let first = incoming.message().await.map_err(refused)?.and_then(|m| m.message);
     let Some(manager_message::Message::Started(started)) = first else {
         return Err(Failure::Protocol);
     };
     if Timestamp(started.recovered_at) < recovered_at {
         return Err(Failure::Obsolete);
     }
-    Ok(Established {
-        addr: addr.to_owned(),
-        channel,
-        outgoing,
-        incoming,
-        started,
-    })
+    Ok(Established { addr: addr.to_owned(), channel, outgoing, incoming, started })
 }
 
 fn refused(status: Status) -> Failure {
     if status.code() == Code::FailedPrecondition {
-        let leader = status
-            .metadata()
-            .get(proto::LEADER_KEY)
-            .and_then(|value| value.to_str().ok());
-        Failure::NotLeader {
-            leader: leader.map(str::to_owned),
-        }
+        let leader = status.metadata().get(proto::LEADER_KEY).and_then(|value| value.to_str().ok());
+        Failure::NotLeader { leader: leader.map(str::to_owned) }
     } else {
         Failure::Refused(status)
     }

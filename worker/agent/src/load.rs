@@ -26,11 +26,7 @@ pub(crate) struct LoadMeter {
 
 impl LoadMeter {
     pub(crate) fn measure(&mut self, request: &wire::MeasureTasks) {
-        self.tasks = request
-            .task_ids
-            .iter()
-            .filter_map(|id| id.parse().ok())
-            .collect();
+        self.tasks = request.task_ids.iter().filter_map(|id| id.parse().ok()).collect();
         if self.tasks.is_empty() {
             *self = Self::default();
         }
@@ -40,10 +36,8 @@ impl LoadMeter {
     pub(crate) async fn next(&mut self, executor: &Arc<dyn Executor>) -> wire::LoadReport {
         while !self.tasks.is_empty() {
             if self.reading.is_empty() {
-                let due = self
-                    .last
-                    .as_ref()
-                    .map_or_else(Instant::now, |(at, _)| *at + REPORT_PERIOD);
+                let due =
+                    self.last.as_ref().map_or_else(Instant::now, |(at, _)| *at + REPORT_PERIOD);
                 let executor = Arc::clone(executor);
                 self.reading.spawn(async move {
                     tokio::time::sleep_until(due).await;
@@ -54,10 +48,7 @@ impl LoadMeter {
             let Some(reading) = self.reading.join_next().await.and_then(joined) else {
                 break;
             };
-            let report = self
-                .last
-                .as_ref()
-                .map(|last| report(&self.tasks, last, &reading));
+            let report = self.last.as_ref().map(|last| report(&self.tasks, last, &reading));
             self.last = Some(reading);
             if let Some(report) = report {
                 return report;
@@ -74,9 +65,7 @@ fn report(tasks: &[TaskId], (start, before): &Reading, (end, after): &Reading) -
         let nano_cpus = (used.as_nanos() * 1_000_000_000).checked_div(elapsed)?;
         Some((task.to_string(), u64::try_from(nano_cpus).ok()?))
     };
-    wire::LoadReport {
-        nano_cpus: tasks.iter().filter_map(load).collect(),
-    }
+    wire::LoadReport { nano_cpus: tasks.iter().filter_map(load).collect() }
 }
 
 #[cfg(test)]
@@ -88,10 +77,7 @@ mod tests {
         let [old, new, other] = [1, 2, 3].map(TaskId::from_number);
         let (start, secs) = (Instant::now(), Duration::from_secs);
         let before = (start, [(old, secs(10)), (other, secs(0))].into());
-        let after = (
-            start + secs(4),
-            [old, new, other].map(|task| (task, secs(11))).into(),
-        );
+        let after = (start + secs(4), [old, new, other].map(|task| (task, secs(11))).into());
         let report = report(&[old, new], &before, &after);
         assert_eq!(report.nano_cpus, [(old.to_string(), 250_000_000)].into());
     }

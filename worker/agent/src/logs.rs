@@ -44,10 +44,7 @@ pub(crate) async fn publish(channel: Channel, tasks: Tasks, own: NodeId) -> Infa
 async fn publish_once(channel: Channel, tasks: &Tasks, own: NodeId) -> Result<(), tonic::Status> {
     let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
     let mut client = LogBrokerClient::new(channel);
-    let mut incoming = client
-        .publish(ReceiverStream::new(queue))
-        .await?
-        .into_inner();
+    let mut incoming = client.publish(ReceiverStream::new(queue)).await?.into_inner();
     let mut running = JoinSet::new();
     let mut subscriptions: BTreeMap<String, (AbortHandle, Arc<Semaphore>)> = BTreeMap::new();
     loop {
@@ -93,9 +90,7 @@ async fn publish_once(channel: Channel, tasks: &Tasks, own: NodeId) -> Result<()
 }
 
 fn permits(bytes: u64) -> usize {
-    usize::try_from(bytes)
-        .unwrap_or(usize::MAX)
-        .min(Semaphore::MAX_PERMITS)
+    usize::try_from(bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
 /// State of a subscription.
@@ -124,10 +119,7 @@ impl Publication {
         let (started, later): (Vec<_>, Vec<_>) = sources.into_iter().partition(has_started);
         let (logs, problems) = self.publish_history(started, options, tasks.now()).await;
         if options.follow {
-            let caught_up = wire::PublishMessage {
-                caught_up: true,
-                ..self.message()
-            };
+            let caught_up = wire::PublishMessage { caught_up: true, ..self.message() };
             self.send(caught_up).await;
             let mut readers = JoinSet::new();
             for log in logs {
@@ -149,12 +141,7 @@ impl Publication {
             }
         }
         let err = problems.into_iter().collect::<Vec<_>>().join("; ");
-        self.send(wire::PublishMessage {
-            done: true,
-            error: err,
-            ..self.message()
-        })
-        .await;
+        self.send(wire::PublishMessage { done: true, error: err, ..self.message() }).await;
         self.id
     }
 
@@ -168,10 +155,7 @@ impl Publication {
     ) -> (Vec<TaskLog>, BTreeSet<String>) {
         let mut history = History::open(sources, options, opened_at).await;
         if let Some(length) = history.tail_length() {
-            let message = wire::PublishMessage {
-                tail_length: length,
-                ..self.message()
-            };
+            let message = wire::PublishMessage { tail_length: length, ..self.message() };
             self.send(message).await;
         }
         let mut lines = Lines::new(self);
@@ -187,18 +171,10 @@ impl Publication {
         // An error means that the task was removed.
         let started = |status: &types::TaskStatus| status.state >= TaskState::Starting;
         drop(source.observed.wait_for(started).await);
-        let stream = source.controller.logs(LogOptions {
-            tail: None,
-            ..options
-        });
+        let stream = source.controller.logs(LogOptions { tail: None, ..options });
         let lines = VecDeque::new();
         let stream = Some(stream);
-        self.follow(TaskLog {
-            source,
-            stream,
-            lines,
-        })
-        .await;
+        self.follow(TaskLog { source, stream, lines }).await;
     }
 
     /// Publishes new lines of a task until its log ends.
@@ -237,10 +213,7 @@ impl Publication {
     }
 
     fn message(&self) -> wire::PublishMessage {
-        wire::PublishMessage {
-            subscription_id: self.id.clone(),
-            ..Default::default()
-        }
+        wire::PublishMessage { subscription_id: self.id.clone(), ..Default::default() }
     }
 }
 
@@ -253,11 +226,7 @@ struct Lines<'a> {
 
 impl<'a> Lines<'a> {
     fn new(publication: &'a Publication) -> Self {
-        Self {
-            publication,
-            message: publication.message(),
-            cost: 0,
-        }
+        Self { publication, message: publication.message(), cost: 0 }
     }
 
     async fn add(&mut self, source: &LogSource, line: LogLine) {
@@ -280,9 +249,7 @@ impl<'a> Lines<'a> {
             return;
         }
         let message = std::mem::replace(&mut self.message, self.publication.message());
-        self.publication
-            .take_credit(std::mem::take(&mut self.cost))
-            .await;
+        self.publication.take_credit(std::mem::take(&mut self.cost)).await;
         self.publication.send(message).await;
     }
 }

@@ -12,9 +12,7 @@ pub(crate) struct Managers {
 impl Managers {
     /// Starts with these addresses.
     pub(crate) fn new(addrs: Vec<String>) -> Self {
-        Self {
-            addrs: normalized(addrs.into_iter()),
-        }
+        Self { addrs: normalized(addrs.into_iter()) }
     }
 
     /// The addresses, the preferred one first.

@@ -85,31 +85,19 @@ impl Queue {
         {
             reports.push(report);
         }
-        let batch = Batch {
-            sequence: self.sequence,
-            reports,
-        };
+        let batch = Batch { sequence: self.sequence, reports };
         self.in_flight = Some(batch.clone());
         Some(batch)
     }
 
     fn acknowledge(&mut self, sequence: u64) {
-        if self
-            .in_flight
-            .as_ref()
-            .is_some_and(|batch| batch.sequence == sequence)
-        {
+        if self.in_flight.as_ref().is_some_and(|batch| batch.sequence == sequence) {
             self.in_flight = None;
         }
     }
 
     fn resend(&mut self) {
-        for (task, status) in self
-            .in_flight
-            .take()
-            .into_iter()
-            .flat_map(|batch| batch.reports)
-        {
+        for (task, status) in self.in_flight.take().into_iter().flat_map(|batch| batch.reports) {
             self.pending.entry(task).or_insert(status);
         }
     }
@@ -122,10 +110,7 @@ mod tests {
     use super::*;
 
     fn status(state: TaskState) -> TaskStatus {
-        TaskStatus {
-            state,
-            ..TaskStatus::default()
-        }
+        TaskStatus { state, ..TaskStatus::default() }
     }
 
     fn task(number: u128) -> TaskId {
@@ -148,10 +133,7 @@ mod tests {
         let second = queue.take().unwrap();
         assert_eq!(
             second.reports,
-            [
-                (task(1), status(TaskState::Running)),
-                (task(2), status(TaskState::Running))
-            ]
+            [(task(1), status(TaskState::Running)), (task(2), status(TaskState::Running))]
         );
         assert!(second.sequence > first.sequence);
     }
@@ -166,10 +148,7 @@ mod tests {
         queue.resend();
         assert_eq!(
             queue.take().unwrap().reports,
-            [
-                (task(1), status(TaskState::Starting)),
-                (task(2), status(TaskState::Running))
-            ]
+            [(task(1), status(TaskState::Starting)), (task(2), status(TaskState::Running))]
         );
     }
 
@@ -177,9 +156,7 @@ mod tests {
     fn batch_size_is_limited() {
         let mut queue = Queue::default();
         for number in 0..=BATCH_REPORTS_MAX {
-            queue
-                .pending
-                .insert(task(number as u128), status(TaskState::Running));
+            queue.pending.insert(task(number as u128), status(TaskState::Running));
         }
         let batch = queue.take().unwrap();
         assert_eq!(batch.reports.len(), BATCH_REPORTS_MAX);

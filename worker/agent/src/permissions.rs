@@ -43,11 +43,7 @@ impl ContainerPermissions {
         self.with(|unused| {
             unused.retain(|_, permission| permission.since.elapsed() < LIFE_MAX);
             if unused.len() < PERMISSIONS_MAX {
-                let permission = Permission {
-                    manager,
-                    request,
-                    since,
-                };
+                let permission = Permission { manager, request, since };
                 unused.insert(message.id, permission);
             }
         });
@@ -85,10 +81,7 @@ mod tests {
     use super::*;
 
     fn permission(id: &str) -> wire::ContainerPermission {
-        let request = ContainerRequest {
-            method: "Exec".to_owned(),
-            ..ContainerRequest::default()
-        };
+        let request = ContainerRequest { method: "Exec".to_owned(), ..ContainerRequest::default() };
         wire::ContainerPermission {
             id: id.to_owned(),
             manager_id: NodeId::from_number(1).to_string(),

@@ -29,10 +29,7 @@ pub(crate) fn receive_keys(
             continue;
         }
         match contents.open_route_key(&host, &sealed) {
-            Ok(plain) => drop(
-                keys.certificates
-                    .insert(host, SecretBytes::new(plain.to_vec())),
-            ),
+            Ok(plain) => drop(keys.certificates.insert(host, SecretBytes::new(plain.to_vec()))),
             Err(error) => tracing::error!(host, %error, "failed to decrypt a certificate"),
         }
     }
@@ -66,17 +63,11 @@ pub(crate) async fn report_requests(
                     let [before, after] =
                         [before, after].map(|it| it.get(&service).copied().unwrap_or_default());
                     let counts = after.zip(before, u64::saturating_sub);
-                    (&RequestReport {
-                        service,
-                        counted_since,
-                        elapsed: start.elapsed(),
-                        counts,
-                    })
+                    (&RequestReport { service, counted_since, elapsed: start.elapsed(), counts })
                         .into()
                 };
-                let reports = wire::RequestReports {
-                    reports: services.into_iter().map(report).collect(),
-                };
+                let reports =
+                    wire::RequestReports { reports: services.into_iter().map(report).collect() };
                 // The session notices a connection that is stuck.
                 drop(outgoing.try_send(wire::AgentMessage {
                     message: Some(agent_message::Message::Requests(reports)),
@@ -91,27 +82,20 @@ pub(crate) async fn report_requests(
 fn counted(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
     let has_proxy = table.settings.as_ref().is_some_and(|it| it.proxy.is_some());
     let services = table.services.values().take_while(|_| has_proxy);
-    services
-        .filter_map(|it| Some((it.service, it.routing.counted_since?)))
-        .collect()
+    services.filter_map(|it| Some((it.service, it.routing.counted_since?))).collect()
 }
 
 /// `None` if the proxy has failed to answer, because its next totals would then count as new requests.
 fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, RequestCounts>> {
     let mut totals: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
-    for route in statistics
-        .filter(|it| it.is_up || !it.routes.is_empty())?
-        .routes
-    {
+    for route in statistics.filter(|it| it.is_up || !it.routes.is_empty())?.routes {
         let sum = totals.entry(route.service).or_default();
         let (all, errors) = match route.is_candidate {
             true => (&mut sum.candidate, &mut sum.candidate_errors),
             false => (&mut sum.stable, &mut sum.stable_errors),
         };
         *all = route.responses.into_iter().fold(*all, u64::saturating_add);
-        *errors = errors
-            .saturating_add(route.responses[4])
-            .saturating_add(route.other_errors);
+        *errors = errors.saturating_add(route.responses[4]).saturating_add(route.other_errors);
     }
     Some(totals)
 }

@@ -226,9 +226,7 @@ impl Session<'_> {
     /// Sends without waiting. A full queue means that the connection is stuck.
     fn send(&self, message: agent_message::Message) -> Result<(), Ended> {
         self.outgoing
-            .try_send(wire::AgentMessage {
-                message: Some(message),
-            })
+            .try_send(wire::AgentMessage { message: Some(message) })
             .map_err(|_| Ended::Silent)
     }
 
@@ -249,9 +247,7 @@ impl Session<'_> {
             Some(manager_message::Message::Node(notice)) => self.notice(notice),
             Some(manager_message::Message::Measure(request)) => self.load.measure(&request),
             Some(manager_message::Message::RouteKeys(keys)) => {
-                let Context {
-                    tasks, networks, ..
-                } = &*self.context;
+                let Context { tasks, networks, .. } = &*self.context;
                 routes::receive_keys(
                     &mut self.route_keys,
                     keys,
@@ -304,9 +300,7 @@ impl Session<'_> {
             changes.replaces_all = false;
         }
         let endpoints = std::mem::take(&mut changes.networks);
-        self.context
-            .endpoints
-            .apply(endpoints, changes.replaces_all);
+        self.context.endpoints.apply(endpoints, changes.replaces_all);
         self.context.tasks.apply(changes);
         Ok(())
     }
@@ -320,17 +314,15 @@ impl Session<'_> {
             self.context.networks.set_attachments(containers, refusals);
             return Ok(());
         }
-        let message = wire::ConnectedContainers {
-            containers: all.values().map(Into::into).collect(),
-        };
+        let message =
+            wire::ConnectedContainers { containers: all.values().map(Into::into).collect() };
         self.send(agent_message::Message::ConnectedContainers(message))
     }
 
     fn confirm_endpoints(&mut self) {
         let networks = Arc::clone(&self.context.networks);
         self.applying = JoinSet::new();
-        self.applying
-            .spawn(async move { networks.endpoints_applied().await });
+        self.applying.spawn(async move { networks.endpoints_applied().await });
     }
 
     /// Starts a network check against the current records.
@@ -379,15 +371,11 @@ impl Session<'_> {
             }
         };
         let keys = notice.trusted_keys.iter().filter(|_| verifies_local_images);
-        self.context
-            .executor
-            .set_local_keys(keys.cloned().collect());
+        self.context.executor.set_local_keys(keys.cloned().collect());
         self.context.managers.replace(&notice.managers);
         let description = notice.node.description.as_ref();
         let known_keys = description.map(|it| it.network.wireguard_keys.clone());
-        self.context
-            .networks
-            .set_known_keys(known_keys.unwrap_or_default());
+        self.context.networks.set_known_keys(known_keys.unwrap_or_default());
         self.context.notices.send_replace(Some(notice));
     }
 
@@ -420,9 +408,7 @@ impl Session<'_> {
         let Some(lost) = lost else { return Ok(()) };
         let lost = lost.iter().take(DEAD_PEERS_MAX);
         let node_ids = lost.map(ToString::to_string).collect();
-        self.send(agent_message::Message::DeadPeers(wire::DeadPeers {
-            node_ids,
-        }))
+        self.send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids }))
     }
 
     async fn send_disconnect(
@@ -449,11 +435,7 @@ pub(crate) async fn describe(
     // First, so that an error below does not cause an immediate retry.
     let network = networks.describe();
     let description = executor.describe().await?;
-    Ok(NodeDescription {
-        network,
-        feature_level: FEATURE_LEVEL,
-        ..description
-    })
+    Ok(NodeDescription { network, feature_level: FEATURE_LEVEL, ..description })
 }
 
 fn report(batch: Batch) -> agent_message::Message {

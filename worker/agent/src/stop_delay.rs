@@ -21,10 +21,7 @@ pub(crate) fn stop_delay(task: &Task, endpoints: &EndpointTable) -> Duration {
     // Cached addresses matter only while clients can switch to another task. Otherwise, as when the
     // service is removed or has a single task, a longer delay would only prolong the interruption.
     let can_switch = endpoints.services.contains_key(&task.service_id)
-        && endpoints
-            .tasks
-            .values()
-            .any(|other| is_alternative(other, task, endpoints));
+        && endpoints.tasks.values().any(|other| is_alternative(other, task, endpoints));
     if can_switch {
         PROPAGATION_TIME + Duration::from_secs(TASK_DNS_TTL_SECS.into())
     } else {
@@ -37,10 +34,7 @@ fn is_alternative(other: &TaskEndpoint, task: &Task, endpoints: &EndpointTable) 
     let has_names = |one: &NetworkAttachment| {
         let network = endpoints.networks.get(&one.network);
         network.is_some_and(|network| !network.spec.ingress)
-            && task
-                .attachments
-                .iter()
-                .any(|own| own.network == one.network)
+            && task.attachments.iter().any(|own| own.network == one.network)
     };
     other.serving
         && other.task != task.id
@@ -75,16 +69,8 @@ mod tests {
         let mut endpoints = EndpointTable::default();
         for (number, ingress) in [(INGRESS, true), (OVERLAY, false)] {
             let id = NetworkId::from_number(number);
-            let spec = NetworkSpec {
-                ingress,
-                ..NetworkSpec::default()
-            };
-            let network = Network {
-                id,
-                meta: Meta::default(),
-                spec,
-                subnets: vec![],
-            };
+            let spec = NetworkSpec { ingress, ..NetworkSpec::default() };
+            let network = Network { id, meta: Meta::default(), spec, subnets: vec![] };
             endpoints.networks.insert(id, Arc::new(network));
         }
         let task = TaskId::from_number(2);
@@ -120,28 +106,16 @@ mod tests {
     #[test]
     fn task_serves_longer_than_clients_cache_its_address() {
         let ttl = Duration::from_secs(TASK_DNS_TTL_SECS.into());
-        let removed = EndpointTable {
-            services: [].into(),
-            ..endpoints(OVERLAY, true)
-        };
+        let removed = EndpointTable { services: [].into(), ..endpoints(OVERLAY, true) };
         for (what, own, endpoints, outlasts_cache) in [
             ("rolling update", OVERLAY, endpoints(OVERLAY, true), true),
-            (
-                "published ports only",
-                INGRESS,
-                endpoints(INGRESS, true),
-                false,
-            ),
+            ("published ports only", INGRESS, endpoints(INGRESS, true), false),
             ("other network", INGRESS, endpoints(OVERLAY, true), false),
             ("single task", OVERLAY, endpoints(OVERLAY, false), false),
             ("removed service", OVERLAY, removed, false),
         ] {
             let mut task = crate::tests::task(1);
-            assert_eq!(
-                stop_delay(&task, &endpoints),
-                Duration::ZERO,
-                "{what}: no network"
-            );
+            assert_eq!(stop_delay(&task, &endpoints), Duration::ZERO, "{what}: no network");
             task.attachments = vec![attachment(own)];
             let delay = stop_delay(&task, &endpoints);
             assert!(delay >= PROPAGATION_TIME, "{what}");

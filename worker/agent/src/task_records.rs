@@ -32,14 +32,9 @@ impl TaskRecords {
     /// Invalid records are removed, because the managers know their tasks.
     pub(crate) fn open(files: Files) -> Result<(Self, BTreeMap<TaskId, Record>), FileError> {
         let dir = files.path();
-        files
-            .create_dir()
-            .map_err(failed_to("create the directory", dir))?;
+        files.create_dir().map_err(failed_to("create the directory", dir))?;
         let mut records = BTreeMap::new();
-        for name in files
-            .names()
-            .map_err(failed_to("read the directory", dir))?
-        {
+        for name in files.names().map_err(failed_to("read the directory", dir))? {
             match read(&files, &name) {
                 Ok(record) => {
                     records.insert(record.task.id, record);
@@ -55,10 +50,8 @@ impl TaskRecords {
     }
 
     pub(crate) fn save(&self, record: &Record) {
-        let message = wire::TaskRecord {
-            task: Some((&record.task).into()),
-            withdrawn: record.is_withdrawn,
-        };
+        let message =
+            wire::TaskRecord { task: Some((&record.task).into()), withdrawn: record.is_withdrawn };
         let name = record.task.id.as_str();
         log_error(self.0.write(name, &message.encode_to_vec()));
     }
@@ -99,10 +92,7 @@ fn read(files: &Files, name: &str) -> Result<Record, String> {
     if name != task.id.as_str() {
         return Err(format!("it is of task {}", task.id));
     }
-    Ok(Record {
-        task,
-        is_withdrawn: record.withdrawn,
-    })
+    Ok(Record { task, is_withdrawn: record.withdrawn })
 }
 
 #[cfg(test)]
@@ -129,29 +119,17 @@ mod tests {
         let dir = dir.path().join("worker/tasks");
         let (files, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert!(found.is_empty());
-        let kept = Record {
-            task: task(1),
-            is_withdrawn: true,
-        };
+        let kept = Record { task: task(1), is_withdrawn: true };
         files.save(&kept);
         for number in [2, 3] {
-            files.save(&Record {
-                task: task(number),
-                is_withdrawn: false,
-            });
+            files.save(&Record { task: task(number), is_withdrawn: false });
         }
         files.remove(task(2).id);
         files.remove(task(9).id);
 
         let path = dir.join(task(1).id.as_str());
-        assert_eq!(
-            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-            0o600
-        );
-        assert_eq!(
-            fs::metadata(&dir).unwrap().permissions().mode() & 0o777,
-            0o700
-        );
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
         let third = dir.join(task(3).id.as_str());
         let bytes = fs::read(&third).unwrap();
         fs::write(&third, &bytes[..bytes.len() / 2]).unwrap();
@@ -160,10 +138,6 @@ mod tests {
 
         let (_files, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert_eq!(found.into_values().collect::<Vec<_>>(), [kept]);
-        assert_eq!(
-            fs::read_dir(&dir).unwrap().count(),
-            1,
-            "unreadable records are removed"
-        );
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "unreadable records are removed");
     }
 }

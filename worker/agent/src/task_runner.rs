@@ -67,10 +67,7 @@ impl TaskRunner {
         let (task, is_withdrawn) = {
             let wanted = wanted.borrow_and_update();
             let status = observed.borrow().clone();
-            let task = Task {
-                status,
-                ..Task::clone(&wanted.task)
-            };
+            let task = Task { status, ..Task::clone(&wanted.task) };
             (task, wanted.is_withdrawn)
         };
         let mut runner = Self {
@@ -102,11 +99,7 @@ impl TaskRunner {
             let outcome = self.step().await;
             match outcome {
                 None => self.follow().await,
-                Some(Outcome::Moved {
-                    state,
-                    message,
-                    err,
-                }) => {
+                Some(Outcome::Moved { state, message, err }) => {
                     self.moved(state, message, err);
                 }
                 Some(Outcome::Retry { err }) => {
@@ -154,10 +147,7 @@ impl TaskRunner {
         let wanted = self.wanted.borrow_and_update().clone();
         self.is_withdrawn |= wanted.is_withdrawn;
         let status = std::mem::take(&mut self.task.status);
-        self.task = Task {
-            status,
-            ..Task::clone(&wanted.task)
-        };
+        self.task = Task { status, ..Task::clone(&wanted.task) };
         self.stop_if_removed();
         if let Err(error) = self.controller.update(Arc::new(self.task.clone())).await {
             tracing::warn!(task = %self.task.id, %error, "failed to update task");
@@ -222,17 +212,12 @@ impl TaskRunner {
                 .or_else(|| self.task.status.container_status.clone()),
             applied_at: Timestamp::default(),
         };
-        self.shared
-            .outbox
-            .put(self.task.id, self.task.status.clone());
+        self.shared.outbox.put(self.task.id, self.task.status.clone());
         self.observed.send_replace(self.task.status.clone());
     }
 
     fn save(&self) {
-        let record = Record {
-            task: self.task.clone(),
-            is_withdrawn: self.is_withdrawn,
-        };
+        let record = Record { task: self.task.clone(), is_withdrawn: self.is_withdrawn };
         self.shared.files.save(&record);
     }
 

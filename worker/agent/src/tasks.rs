@@ -88,10 +88,7 @@ impl Tasks {
             entries: Mutex::default(),
             added: watch::Sender::new(()),
         };
-        let tasks = Self {
-            shared: Arc::new(shared),
-            runners: Arc::default(),
-        };
+        let tasks = Self { shared: Arc::new(shared), runners: Arc::default() };
         for record in records.into_values() {
             tasks.drive(record, None);
         }
@@ -112,9 +109,7 @@ impl Tasks {
     /// Applies an assignment set.
     pub(crate) fn apply(&self, changes: Changes) {
         // Must precede the tasks that use it.
-        changes
-            .contents
-            .apply(changes.replaces_all, &self.shared.contents);
+        changes.contents.apply(changes.replaces_all, &self.shared.contents);
         for (task, error) in changes.unreadable {
             tracing::error!(%task, %error, "rejected task with unsupported fields");
             let status = unreadable(&error, &self.shared.system);
@@ -136,10 +131,7 @@ impl Tasks {
         }
         let updates = changes.updates.into_iter();
         let new = updates.filter_map(|task| self.update(task, changes.is_complete));
-        let new = new.map(|task| Record {
-            task,
-            is_withdrawn: false,
-        });
+        let new = new.map(|task| Record { task, is_withdrawn: false });
         let new: Vec<Record> = new.collect();
         if new.is_empty() {
             return;
@@ -180,15 +172,9 @@ impl Tasks {
         let task = Arc::new(record.task);
         let controller = self.shared.executor.controller(task.clone());
         let (observed, observe) = watch::channel(task.status.clone());
-        let (wanted, want) = watch::channel(DesiredTask {
-            task: task.clone(),
-            is_withdrawn: record.is_withdrawn,
-        });
-        let entry = Entry {
-            wanted,
-            observed: observe,
-            controller: controller.clone(),
-        };
+        let (wanted, want) =
+            watch::channel(DesiredTask { task: task.clone(), is_withdrawn: record.is_withdrawn });
+        let entry = Entry { wanted, observed: observe, controller: controller.clone() };
         self.shared.entries().insert(id, entry);
         let (shared, stopping) = (self.shared.clone(), self.runners.stopping());
         let running = async move {
@@ -215,11 +201,7 @@ impl Tasks {
                 || selector.nodes.contains(&own)
             {
                 let (observed, controller) = (entry.observed.clone(), entry.controller.clone());
-                sources.push(LogSource {
-                    task,
-                    observed,
-                    controller,
-                });
+                sources.push(LogSource { task, observed, controller });
             }
         }
         sources
@@ -241,9 +223,7 @@ impl Tasks {
 }
 
 fn withdraw(entry: &Entry) {
-    entry
-        .wanted
-        .send_if_modified(|wanted| !std::mem::replace(&mut wanted.is_withdrawn, true));
+    entry.wanted.send_if_modified(|wanted| !std::mem::replace(&mut wanted.is_withdrawn, true));
 }
 
 fn unreadable(error: &proto::ConvertError, system: &System) -> TaskStatus {
@@ -260,8 +240,5 @@ fn unreadable(error: &proto::ConvertError, system: &System) -> TaskStatus {
 fn is_same_report(observed: &TaskStatus, stored: &TaskStatus) -> bool {
     // Before the agent has accepted a task, its status belongs to the managers.
     observed.state <= TaskState::Assigned
-        || TaskStatus {
-            applied_at: stored.applied_at,
-            ..observed.clone()
-        } == *stored
+        || TaskStatus { applied_at: stored.applied_at, ..observed.clone() } == *stored
 }

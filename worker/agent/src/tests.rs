@@ -11,18 +11,12 @@ use types::{Task, TaskState, TaskStatus};
 /// An assigned task that should run.
 pub(crate) fn task(number: u128) -> Task {
     Task {
-        status: TaskStatus {
-            state: TaskState::Assigned,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         ..types::testing::task(number)
     }
 }
 
 /// The same task with another desired state.
 fn desired(number: u128, desired_state: TaskState) -> Task {
-    Task {
-        desired_state,
-        ..task(number)
-    }
+    Task { desired_state, ..task(number) }
 }

@@ -48,10 +48,7 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     pub(crate) fn error(self, message: impl Into<String>) -> Error {
-        Error {
-            kind: self,
-            message: message.into(),
-        }
+        Error { kind: self, message: message.into() }
     }
 }
 

@@ -89,11 +89,7 @@ impl Images {
                 containers: used.get(&image.id).map_or(0, Vec::len),
                 image,
             });
-            Ok(ImageList {
-                images: images.collect(),
-                disk_bytes,
-                reclaimable_bytes,
-            })
+            Ok(ImageList { images: images.collect(), disk_bytes, reclaimable_bytes })
         })
         .await
     }
@@ -112,11 +108,7 @@ impl Images {
 
     /// The IDs of all images.
     pub fn ids(&self) -> Vec<ImageId> {
-        self.store
-            .list()
-            .into_iter()
-            .map(|image| image.id)
-            .collect()
+        self.store.list().into_iter().map(|image| image.id).collect()
     }
 
     /// Finds an image by a name, its ID or the start of its ID.
@@ -131,9 +123,7 @@ impl Images {
     /// All names of a repository on this machine, sorted.
     pub fn names_in(&self, repository: &Reference) -> Vec<Reference> {
         let names = self.store.list().into_iter().flat_map(|image| image.names);
-        let mut names: Vec<_> = names
-            .filter(|name| name.is_same_repository(repository))
-            .collect();
+        let mut names: Vec<_> = names.filter(|name| name.is_same_repository(repository)).collect();
         names.sort();
         names
     }
@@ -195,9 +185,7 @@ impl Images {
         let in_use = self.in_use.clone();
         let pruned = self.with_store(move |store| {
             let (used, kept) = (in_use(), store.kept()?);
-            store.prune(all, &|id| {
-                used.contains_key(id) || kept.contains(id) || !is_selected(id)
-            })
+            store.prune(all, &|id| used.contains_key(id) || kept.contains(id) || !is_selected(id))
         });
         pruned.await
     }
@@ -220,10 +208,7 @@ fn retain_names(image: &mut ImageSummary, patterns: &Patterns) -> bool {
     image.names.retain(|name| patterns.matches(name, &digests));
     // Docker's clients show a row for each repository with a digest.
     image.repo_digests.retain(|known| {
-        image
-            .names
-            .iter()
-            .any(|name| name.is_same_repository(known))
+        image.names.iter().any(|name| name.is_same_repository(known))
             || patterns.matches(known, &[])
     });
     !(image.names.is_empty() && image.repo_digests.is_empty())

@@ -45,16 +45,11 @@ impl Networks {
     /// The running containers of this machine on a network of the cluster.
     pub fn endpoints_on(&self, network: &types::Network) -> Vec<LocalEndpoint> {
         let parts = self.parts();
-        parts
-            .map(|parts| parts.networks.endpoints_on(network))
-            .unwrap_or_default()
+        parts.map(|parts| parts.networks.endpoints_on(network)).unwrap_or_default()
     }
 
     pub async fn remove(&self, key: &str) -> Result<(), Error> {
-        self.parts()?
-            .networks
-            .remove_network(canonical_key(key))
-            .await?;
+        self.parts()?.networks.remove_network(canonical_key(key)).await?;
         Ok(())
     }
 
@@ -70,11 +65,7 @@ impl Networks {
         endpoint: NetworkEndpoint,
         links: Vec<String>,
     ) -> Result<(), Error> {
-        let connected = self
-            .parts()?
-            .local
-            .connect(container, endpoint, links)
-            .await;
+        let connected = self.parts()?.local.connect(container, endpoint, links).await;
         connected.map_err(|error| match error {
             // For example, the address is in use.
             local::Error::Executor(executor::Error::Fatal(problem)) => {
@@ -100,8 +91,6 @@ impl Networks {
 
     /// The names of the containers without a service that use networks of the cluster.
     pub fn containers_on_swarm(&self) -> Vec<String> {
-        self.parts()
-            .map(|parts| parts.local.on_swarm())
-            .unwrap_or_default()
+        self.parts().map(|parts| parts.local.on_swarm()).unwrap_or_default()
     }
 }

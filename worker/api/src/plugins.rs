@@ -32,9 +32,7 @@ impl Plugins {
 
     /// All plugins by name.
     pub fn list(&self) -> Vec<Plugin> {
-        self.plugins()
-            .map(plugin::Plugins::list)
-            .unwrap_or_default()
+        self.plugins().map(plugin::Plugins::list).unwrap_or_default()
     }
 
     pub fn get(&self, key: &str) -> Result<Plugin, Error> {

@@ -27,42 +27,24 @@ pub(crate) fn assemble(
     solved: &Solved,
 ) -> Result<Built, Error> {
     let images = resources.images();
-    let new = plan
-        .history
-        .iter()
-        .filter(|entry| entry.step.is_some())
-        .count();
+    let new = plan.history.iter().filter(|entry| entry.step.is_some()).count();
     let (base, new) = solved.layers.split_at(solved.layers.len() - new);
     let squashed = (request.squashes && new.len() > 1).then(|| squash(resources, new));
     let squashed = squashed.transpose()?;
     if let Some(squashed) = &squashed {
         image.layers = digests(base);
         image.layers.push(squashed.digest());
-        let entries = image
-            .history
-            .iter_mut()
-            .rev()
-            .filter(|entry| !entry.empty_layer);
-        entries
-            .take(new.len())
-            .skip(1)
-            .for_each(|entry| entry.empty_layer = true);
+        let entries = image.history.iter_mut().rev().filter(|entry| !entry.empty_layer);
+        entries.take(new.len()).skip(1).for_each(|entry| entry.empty_layer = true);
     }
-    let is_inline = request
-        .args
-        .get("BUILDKIT_INLINE_CACHE")
-        .is_some_and(|value| value == "1");
+    let is_inline = request.args.get("BUILDKIT_INLINE_CACHE").is_some_and(|value| value == "1");
     if is_inline || request.cache_to == Some(CacheTarget::Inline) {
         exchange::describe(&mut image, &solved.results);
     }
     let id = images.assemble(image, request.names)?;
     let listed = images.list().into_iter().find(|listed| listed.id == id);
     let digest = listed.and_then(|listed| listed.digests.first().map(ToString::to_string));
-    Ok(Built {
-        image: Some(id),
-        digest: digest.unwrap_or_default(),
-        ..Built::default()
-    })
+    Ok(Built { image: Some(id), digest: digest.unwrap_or_default(), ..Built::default() })
 }
 
 /// Puts the configuration of the new image together.
@@ -87,11 +69,7 @@ pub(crate) fn parts(
     let mut history = base.history;
     // The history of an image is optional, but each layer needs an entry before the new ones.
     let described = history.iter().filter(|entry| !entry.empty_layer).count();
-    let new = plan
-        .history
-        .iter()
-        .filter(|entry| entry.step.is_some())
-        .count();
+    let new = plan.history.iter().filter(|entry| entry.step.is_some()).count();
     let missing = solved.layers.len().saturating_sub(new + described);
     history.extend(vec![History::default(); missing]);
     // Without a new layer, the image is as old as its base, so that the same build has the same ID.

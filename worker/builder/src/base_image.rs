@@ -27,19 +27,12 @@ pub(crate) async fn find(
     let name = name.map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
     if let Some(built) = job.request.images.get(&image.name) {
-        let best = built
-            .iter()
-            .max_by_key(|built| platform.fit(&built.parts.platform));
+        let best = built.iter().max_by_key(|built| platform.fit(&built.parts.platform));
         // As in BuildKit, the only image of a build serves every platform.
         let best = best.filter(|best| built.len() == 1 || platform.can_run(&best.parts.platform));
-        let missing = || {
-            Error::Refused(format!(
-                "the target for this context is not built for {platform}"
-            ))
-        };
-        return best
-            .map(|best| (best.parts.clone(), best.layers.clone()))
-            .ok_or_else(missing);
+        let missing =
+            || Error::Refused(format!("the target for this context is not built for {platform}"));
+        return best.map(|best| (best.parts.clone(), best.layers.clone())).ok_or_else(missing);
     }
     let images = job.resources.images();
     // A registry has nothing newer for a digest.
@@ -100,10 +93,7 @@ pub(crate) async fn pull_unnamed(
     let credentials = credentials.as_ref();
     let name = name.clone().with_default_tag();
     let descriptor = client.resolve(&name, credentials).await.map_err(refused)?;
-    let bytes = client
-        .manifest(&name, &descriptor, credentials)
-        .await
-        .map_err(refused)?;
+    let bytes = client.manifest(&name, &descriptor, credentials).await.map_err(refused)?;
     let digest = match Document::parse(&bytes, "", "the manifest").map_err(refused)? {
         Document::Index(index) => index.best(platform).map_err(refused)?.digest,
         Document::Manifest(_) => descriptor.digest,
@@ -123,10 +113,6 @@ fn refused(error: impl std::error::Error + 'static) -> Error {
 async fn login(job: &Job<'_>, name: &Reference) -> Result<Option<Credentials>, Error> {
     match job.request.credentials.get(name.domain()) {
         Some(credentials) => Ok(Some(credentials.clone())),
-        None => job
-            .client
-            .credentials(name.domain())
-            .await
-            .map_err(Error::Client),
+        None => job.client.credentials(name.domain()).await.map_err(Error::Client),
     }
 }

@@ -62,10 +62,7 @@ impl Builder {
         // The steps before a failure are kept too.
         let resources = Arc::clone(&self.resources);
         if let Err(error) = blocking(move || resources.cache.save()).await {
-            tracing::warn!(
-                error = failure::chain(&error),
-                "failed to save the build cache"
-            );
+            tracing::warn!(error = failure::chain(&error), "failed to save the build cache");
         }
         built
     }
@@ -97,11 +94,10 @@ impl Builder {
     pub fn pin(&self, image: ImageId) -> Result<PinnedImage, Error> {
         let images = self.resources.images();
         let parts = images.parts(image)?;
-        let pins = parts.layers.iter().map(|&layer| {
-            images
-                .pin_layer(layer)
-                .ok_or(image::Error::LostLayer { layer })
-        });
+        let pins = parts
+            .layers
+            .iter()
+            .map(|&layer| images.pin_layer(layer).ok_or(image::Error::LostLayer { layer }));
         let layers = pins.collect::<Result<Vec<_>, _>>()?;
         Ok(PinnedImage { parts, layers })
     }
@@ -157,10 +153,7 @@ async fn build_platforms(
 /// Builds the image for one platform, and adds the steps for an exported cache to `results`.
 async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Result<Built, Error> {
     program::check(&job.request)?;
-    let mut inputs = Inputs {
-        context: fetch::context(&mut job).await?,
-        ..Inputs::default()
-    };
+    let mut inputs = Inputs { context: fetch::context(&mut job).await?, ..Inputs::default() };
     let mut images = BTreeMap::new();
     let plan = complete_plan(&job, &mut images, &mut inputs).await?;
     if job.request.only_checks {
@@ -201,9 +194,7 @@ async fn complete_plan(
         };
         let found = missing.into_iter().map(|(image, lines)| async move {
             let found = base_image::find(job, &image).await;
-            found
-                .map(|found| (image, found))
-                .map_err(|error| error.at(lines))
+            found.map(|found| (image, found)).map_err(|error| error.at(lines))
         });
         for (image, (parts, layers)) in try_join_all(found).await? {
             inputs.images.insert(image.clone(), layers);
@@ -258,9 +249,7 @@ fn epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
         let seconds = text.parse::<u64>().ok();
         let seconds = seconds.filter(|seconds| *seconds < 1 << 33);
         seconds.map(Timestamp::from_secs).ok_or_else(|| {
-            Error::Refused(format!(
-                "{EPOCH}={text} is not a number of seconds since 1970"
-            ))
+            Error::Refused(format!("{EPOCH}={text} is not a number of seconds since 1970"))
         })
     };
     text.map(parse).transpose()

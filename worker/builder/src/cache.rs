@@ -60,10 +60,8 @@ impl StepCache {
         // A damaged file only costs time.
         let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).unwrap_or_default();
         let steps = records.into_iter().filter_map(|(key, record)| {
-            let result = StepResult {
-                layer: images.pin_layer(record.layer)?,
-                created: record.created,
-            };
+            let result =
+                StepResult { layer: images.pin_layer(record.layer)?, created: record.created };
             let used = record.used;
             Some((key, CachedStep { result, used }))
         });
@@ -94,10 +92,7 @@ impl StepCache {
         let expired = steps.extract_if(.., |_, step| used.since(step.used) > UNUSED_MAX);
         let mut removed: Vec<CachedStep> = expired.map(|(_, step)| step).collect();
         while steps.len() > STEPS_MAX {
-            let oldest = steps
-                .iter()
-                .min_by_key(|(_, step)| step.used)
-                .map(|(key, _)| *key);
+            let oldest = steps.iter().min_by_key(|(_, step)| step.used).map(|(key, _)| *key);
             removed.extend(oldest.and_then(|key| steps.remove(&key)));
         }
         drop(steps);
@@ -153,10 +148,8 @@ impl StepCache {
     /// Forgets the oldest results until there is enough space. Layers that no image has are removed.
     /// `is_enough` receives the last use of the next one.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
-        let mut keys: Vec<_> = lock(&self.steps)
-            .iter()
-            .map(|(key, step)| (step.used, *key))
-            .collect();
+        let mut keys: Vec<_> =
+            lock(&self.steps).iter().map(|(key, step)| (step.used, *key)).collect();
         keys.sort_unstable();
         for (_, key) in keys.into_iter().take_while(|(used, _)| !is_enough(*used)) {
             let removed = lock(&self.steps).remove(&key);

@@ -119,21 +119,14 @@ pub(crate) struct FileReader {
 
 impl FileReader {
     pub(crate) fn new(chunks: mpsc::Receiver<Result<FileChunk, String>>) -> Self {
-        Self {
-            chunks,
-            rest: Bytes::new(),
-            is_complete: false,
-        }
+        Self { chunks, rest: Bytes::new(), is_complete: false }
     }
 }
 
 impl io::Read for FileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() && !self.is_complete {
-            let chunk = self
-                .chunks
-                .blocking_recv()
-                .ok_or(io::ErrorKind::ConnectionAborted)?;
+            let chunk = self.chunks.blocking_recv().ok_or(io::ErrorKind::ConnectionAborted)?;
             let chunk = chunk.map_err(io::Error::other)?;
             (self.rest, self.is_complete) = (chunk.data, chunk.is_last);
         }
@@ -181,22 +174,14 @@ pub struct Position {
 
 impl From<String> for Title {
     fn from(text: String) -> Self {
-        Self {
-            position: None,
-            text,
-        }
+        Self { position: None, text }
     }
 }
 
 impl fmt::Display for Title {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = &self.text;
-        let Some(Position {
-            stage,
-            number,
-            total,
-        }) = &self.position
-        else {
+        let Some(Position { stage, number, total }) = &self.position else {
             return f.write_str(text);
         };
         match stage {

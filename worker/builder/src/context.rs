@@ -40,12 +40,7 @@ pub(crate) struct Context {
 impl Context {
     /// A context in a directory that only exists for this build.
     pub(crate) fn temporary(files: PathBuf, identity: Digest, owner: RemoveOnDrop) -> Self {
-        Self {
-            files,
-            identity,
-            transferred: Copy::new(),
-            _owner: Box::new(owner),
-        }
+        Self { files, identity, transferred: Copy::new(), _owner: Box::new(owner) }
     }
 }
 
@@ -64,20 +59,15 @@ pub(crate) fn needed(plan: &Plan, name: &str) -> Option<Vec<String>> {
                 paths.extend(copies.flat_map(|copy| &copy.sources));
             }
             Operation::Run(run) => {
-                let mounts = run
-                    .mounts
-                    .iter()
-                    .filter(|mount| mount.from.as_ref().is_some_and(is_it));
+                let mounts =
+                    run.mounts.iter().filter(|mount| mount.from.as_ref().is_some_and(is_it));
                 paths.extend(mounts.map(|mount| &mount.path));
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
         }
     }
     let plain = |path: &String| {
-        let names: Vec<&str> = path
-            .split('/')
-            .filter(|name| !matches!(*name, "" | "."))
-            .collect();
+        let names: Vec<&str> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
         // Clients read other patterns than `*` and `?` differently.
         let is_plain = !names.is_empty() && !names.contains(&"..") && !path.contains("**");
         let is_plain = is_plain && !path.contains(['[', '\\', '!']) && path.trim() == path;
@@ -93,19 +83,14 @@ pub(crate) async fn receive(
     name: &str,
     paths: &[String],
 ) -> Result<Context, Error> {
-    let listing = client
-        .list_paths(name, paths)
-        .await
-        .map_err(Error::Client)?;
+    let listing = client.list_paths(name, paths).await.map_err(Error::Client)?;
     sync::check(&listing).map_err(Error::Refused)?;
     sync::check_unlisted(&listing, paths).map_err(Error::Refused)?;
     let (directory, listing) = (directory.to_owned(), Arc::new(listing));
     let listed = Arc::clone(&listing);
     let (slot, changes) = blocking(move || begin(&directory, &listed)).await?;
     let is_file = |number: &u32| {
-        let file = usize::try_from(*number)
-            .ok()
-            .and_then(|at| listing.files.get(at));
+        let file = usize::try_from(*number).ok().and_then(|at| listing.files.get(at));
         file.is_some_and(|file| matches!(file.kind, FileKind::File { .. }))
     };
     let files: Vec<u32> = changes.changed.iter().copied().filter(is_file).collect();
@@ -134,9 +119,7 @@ pub(crate) fn remove_unused(directory: &Path) -> Result<(), Error> {
 /// Number of copies. Blocks.
 pub(crate) fn count(directory: &Path) -> usize {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries
-        .filter(|entry| entry.path().join(FILES).exists())
-        .count()
+    entries.filter(|entry| entry.path().join(FILES).exists()).count()
 }
 
 /// The directory of a copy that this build has locked.
@@ -163,11 +146,7 @@ fn begin(directory: &Path, listing: &Listing) -> Result<(Slot, Changes), Error> 
             remove_tree(&directory.join(FILES)).map_err(failed)?;
         }
         let changes = sync::compare(&mut copy, listing);
-        let slot = Slot {
-            directory,
-            copy,
-            lock,
-        };
+        let slot = Slot { directory, copy, lock };
         return Ok((slot, changes));
     }
     Err(Error::Refused(format!(
@@ -187,11 +166,7 @@ impl Slot {
         let (files, index) = (self.directory.join(FILES), self.directory.join(INDEX));
         let failed = |error| Error::file("change the copy of the context in", &files, error);
         let mut directory = std::fs::DirBuilder::new();
-        directory
-            .recursive(true)
-            .mode(0o755)
-            .create(&files)
-            .map_err(failed)?;
+        directory.recursive(true).mode(0o755).create(&files).map_err(failed)?;
         let has_changes = !changes.changed.is_empty() || !changes.removed.is_empty();
         if has_changes {
             drop(std::fs::remove_file(&index));
@@ -305,9 +280,7 @@ fn receive_file(
         let chunk = chunks.blocking_recv().ok_or_else(missing)?;
         let chunk = chunk.map_err(Error::Client)?;
         if chunk.file != number {
-            return Err(Error::Client(
-                "it sent the files in another order".to_owned(),
-            ));
+            return Err(Error::Client("it sent the files in another order".to_owned()));
         }
         file.write_all(&chunk.data).map_err(failed)?;
         hasher.update(&chunk.data);

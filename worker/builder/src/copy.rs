@@ -69,9 +69,7 @@ pub(crate) fn owner(target: &LayerMount, text: &str) -> Result<Owner, Error> {
     if text.is_empty() {
         return Ok(None);
     }
-    let names = text
-        .split(':')
-        .map(|name| if name == "root" { "0" } else { name });
+    let names = text.split(':').map(|name| if name == "root" { "0" } else { name });
     Ok(Some(target.owner(&names.collect::<Vec<_>>().join(":"))?))
 }
 
@@ -95,16 +93,11 @@ pub(crate) fn copy_as(
     let destination = &step.destination;
     let is_directory = destination.ends_with('/')
         || step.keeps_parents
-        || target
-            .open(destination, OFlags::PATH | OFlags::DIRECTORY)
-            .is_ok();
+        || target.open(destination, OFlags::PATH | OFlags::DIRECTORY).is_ok();
     if selected.len() + step.documents.len() > 1 && !is_directory {
         let is_file = |one: &Selected| {
-            let node = source
-                .open(&one.path, OFlags::PATH)
-                .map_err(io::Error::from);
-            node.and_then(Node::new)
-                .is_ok_and(|node| !node.is_directory())
+            let node = source.open(&one.path, OFlags::PATH).map_err(io::Error::from);
+            node.and_then(Node::new).is_ok_and(|node| !node.is_directory())
         };
         if !step.documents.is_empty() || selected.iter().any(is_file) {
             return Err(Error::Refused(format!(
@@ -153,9 +146,7 @@ impl<'a> Copier<'a> {
         mode: &str,
         excluded: &[String],
     ) -> Result<Self, Error> {
-        let mode = (!mode.is_empty())
-            .then(|| FileMode::parse(mode))
-            .transpose();
+        let mode = (!mode.is_empty()).then(|| FileMode::parse(mode)).transpose();
         let failed = |error| Error::file("open", Path::new("/"), error);
         let root = target.open("", OFlags::RDONLY | OFlags::DIRECTORY);
         let root = root.map_err(|errno| failed(errno.into()))?;
@@ -187,9 +178,7 @@ impl<'a> Copier<'a> {
         is_directory: bool,
     ) -> Result<(), Error> {
         let failed = |error| Error::file("read", one.path.as_ref(), error);
-        let node = source
-            .open(&one.path, OFlags::PATH)
-            .map_err(io::Error::from);
+        let node = source.open(&one.path, OFlags::PATH).map_err(io::Error::from);
         let node = Found::from(node.and_then(Node::new).map_err(failed)?);
         let name = one.path.rsplit('/').next().unwrap_or_default();
         let destination = step.destination.trim_end_matches('/');
@@ -204,11 +193,7 @@ impl<'a> Copier<'a> {
                 return unpack::unpack(file, self.target, &destination, self.owner, name);
             }
         }
-        let path = if is_directory {
-            format!("{destination}/{name}")
-        } else {
-            destination
-        };
+        let path = if is_directory { format!("{destination}/{name}") } else { destination };
         self.file(&node, &path)
     }
 
@@ -267,15 +252,9 @@ impl<'a> Copier<'a> {
             let target = target.map_err(|errno| Error::file("read", path.as_ref(), errno))?;
             let target = target.to_string_lossy().into_owned();
             let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-            path = if target.starts_with('/') {
-                target
-            } else {
-                format!("{parent}/{target}")
-            };
+            path = if target.starts_with('/') { target } else { format!("{parent}/{target}") };
         }
-        Err(Error::Refused(format!(
-            "{path} leads through too many symbolic links"
-        )))
+        Err(Error::Refused(format!("{path} leads through too many symbolic links")))
     }
 
     /// Creates missing directories. Existing ones stay as they are.
@@ -283,11 +262,7 @@ impl<'a> Copier<'a> {
         let mut exists = String::new();
         for name in path.split('/').filter(|name| !name.is_empty()) {
             exists = format!("{exists}/{name}");
-            if self
-                .target
-                .open(&exists, OFlags::PATH | OFlags::DIRECTORY)
-                .is_ok()
-            {
+            if self.target.open(&exists, OFlags::PATH | OFlags::DIRECTORY).is_ok() {
                 continue;
             }
             let entry = Entry {
@@ -351,14 +326,8 @@ impl<'a> Copier<'a> {
             },
             // A whiteout, which is visible in an image with a single layer.
             FileType::CharacterDevice if stat.st_rdev == 0 => return Ok(()),
-            FileType::CharacterDevice => Kind::CharDevice {
-                major: device.0,
-                minor: device.1,
-            },
-            FileType::BlockDevice => Kind::BlockDevice {
-                major: device.0,
-                minor: device.1,
-            },
+            FileType::CharacterDevice => Kind::CharDevice { major: device.0, minor: device.1 },
+            FileType::BlockDevice => Kind::BlockDevice { major: device.0, minor: device.1 },
             FileType::Fifo => Kind::Fifo,
             FileType::Socket | FileType::Unknown => return Ok(()),
         };
@@ -383,11 +352,7 @@ impl<'a> Copier<'a> {
         let entry = Entry {
             kind,
             path: path.to_vec(),
-            mode: if is_directory && mode == 0 {
-                DIRECTORY_MODE
-            } else {
-                mode
-            },
+            mode: if is_directory && mode == 0 { DIRECTORY_MODE } else { mode },
             uid: stat.st_uid,
             gid: stat.st_gid,
             modified_at: ModifiedAt {

@@ -14,10 +14,7 @@ pub enum Error {
     #[error("{}", failure::chain(.cause))]
     Instruction { lines: Lines, cause: Box<Self> },
     #[error("process {program:?} did not complete successfully: {reason}")]
-    Program {
-        program: String,
-        reason: ProgramFailure,
-    },
+    Program { program: String, reason: ProgramFailure },
     /// The reason is complete.
     #[error("{0}")]
     Refused(String),
@@ -86,21 +83,14 @@ impl Error {
         path: &Path,
         source: impl Into<std::io::Error>,
     ) -> Self {
-        Self::File {
-            doing,
-            path: path.to_owned(),
-            source: source.into(),
-        }
+        Self::File { doing, path: path.to_owned(), source: source.into() }
     }
 
     /// The same error in these lines of the Dockerfile.
     pub(crate) fn at(self, lines: Lines) -> Self {
         match self {
             Self::Dockerfile(_) | Self::Instruction { .. } => self,
-            cause => Self::Instruction {
-                lines,
-                cause: Box::new(cause),
-            },
+            cause => Self::Instruction { lines, cause: Box::new(cause) },
         }
     }
 }
@@ -112,21 +102,11 @@ mod tests {
     #[test]
     fn exit_code_is_that_of_the_program_and_not_of_its_text() {
         let failed = |reason| {
-            Error::Program {
-                program: "echo exit code: 7 ".to_owned(),
-                reason,
-            }
-            .at(Lines::at(2))
+            Error::Program { program: "echo exit code: 7 ".to_owned(), reason }.at(Lines::at(2))
         };
         assert_eq!(failed(ProgramFailure::Exited(3)).exit_code(), Some(3));
-        assert_eq!(
-            failed(ProgramFailure::OutOfMemory(137)).exit_code(),
-            Some(137)
-        );
-        assert_eq!(
-            failed(ProgramFailure::NotStarted("no user".to_owned())).exit_code(),
-            None
-        );
+        assert_eq!(failed(ProgramFailure::OutOfMemory(137)).exit_code(), Some(137));
+        assert_eq!(failed(ProgramFailure::NotStarted("no user".to_owned())).exit_code(), None);
     }
 
     #[test]

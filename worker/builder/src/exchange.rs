@@ -34,10 +34,7 @@ struct Entry {
 pub(crate) fn describe(image: &mut ImageParts, results: &[(Digest, StepResult)]) {
     let entries = results.iter().filter_map(|(key, result)| {
         let (layer, created) = (result.layer.digest(), result.created);
-        image
-            .layers
-            .contains(&layer)
-            .then_some((*key, Entry { layer, created }))
+        image.layers.contains(&layer).then_some((*key, Entry { layer, created }))
     });
     let entries: BTreeMap<Digest, Entry> = entries.collect();
     let text = serde_json::to_string(&entries).expect("digests and numbers become JSON");
@@ -76,8 +73,7 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
             match Box::pin(read(job, source)).await {
                 Ok(found) => results.extend(found),
                 Err(error) => {
-                    job.note(number, &format!("warning: {}", failure::chain(&error)))
-                        .await
+                    job.note(number, &format!("warning: {}", failure::chain(&error))).await
                 }
             }
             Ok(())
@@ -92,26 +88,14 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
     match source {
         CacheSource::Image(name) => {
             // The registry comes first, because other nodes add their results there.
-            let client = job
-                .resources
-                .puller
-                .registry()
-                .clone()
-                .with_single_attempt();
+            let client = job.resources.puller.registry().clone().with_single_attempt();
             let platform = Platform::current();
             let pulled = pull_unnamed(job, &client, name, &platform).await;
             let pulled = pulled.map(|(id, _)| id);
-            entries(
-                &images,
-                pulled.or_else(|error| images.find(name).ok_or(error))?,
-            )
+            entries(&images, pulled.or_else(|error| images.find(name).ok_or(error))?)
         }
         CacheSource::Archive(name) => {
-            let chunks = job
-                .client
-                .read(name, vec![0])
-                .await
-                .map_err(Error::Client)?;
+            let chunks = job.client.read(name, vec![0]).await.map_err(Error::Client)?;
             let loading = on_thread(move || {
                 let mut results = Vec::new();
                 for loaded in images.load(FileReader::new(chunks), &mut |_| {})? {
@@ -136,9 +120,7 @@ fn entries(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>
     let entries = entries
         .ok_or_else(|| Error::Refused("the image was not built with --cache-to".to_owned()))?;
     // A label must not give access to the layers of other images.
-    let own = entries
-        .into_iter()
-        .filter(|(_, entry)| image.layers.contains(&entry.layer));
+    let own = entries.into_iter().filter(|(_, entry)| image.layers.contains(&entry.layer));
     let results = own.filter_map(|(key, Entry { layer, created })| {
         let layer = images.pin_layer(layer)?;
         Some((key, StepResult { layer, created }))
@@ -155,16 +137,13 @@ pub(crate) fn write_step(
     let Some(result) = resources.cache.get(key) else {
         return Ok(());
     };
-    let archive = resources
-        .images()
-        .open_layer(result.layer.digest(), Duration::ZERO)?;
+    let archive = resources.images().open_layer(result.layer.digest(), Duration::ZERO)?;
     let Some(archive) = archive else {
         return Ok(());
     };
     let time = result.created.0.to_be_bytes();
     let sent = io::copy(&mut time.as_slice().chain(archive), out);
-    sent.map(drop)
-        .map_err(|error| Error::file("send", "the layer".as_ref(), error))
+    sent.map(drop).map_err(|error| Error::file("send", "the layer".as_ref(), error))
 }
 
 /// Asks the client for the result of a step on another node. After an error, the step runs here.
@@ -176,10 +155,8 @@ pub(crate) async fn receive_step(job: &Job<'_>, key: Digest) -> Option<StepResul
         content.read_exact(&mut time).ok()?;
         let layer = resources.images().add_layer_archive(content);
         let layer = layer.inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
-        let result = StepResult {
-            layer: layer.ok()?,
-            created: Timestamp(u64::from_be_bytes(time)),
-        };
+        let result =
+            StepResult { layer: layer.ok()?, created: Timestamp(u64::from_be_bytes(time)) };
         resources.cache.put(key, result.clone());
         Some(result)
     });

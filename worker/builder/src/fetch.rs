@@ -49,11 +49,7 @@ impl Fetched {
         let made = std::fs::create_dir(&files)
             .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)));
         made.map_err(|error| Error::file("create", &files, error))?;
-        Ok(Self {
-            files,
-            latest: None,
-            work,
-        })
+        Ok(Self { files, latest: None, work })
     }
 
     /// Blocks.
@@ -63,14 +59,8 @@ impl Fetched {
     }
 
     fn complete(&self, resources: &BuildResources) -> Result<(), Error> {
-        let completion = Completion {
-            epoch: self.latest,
-            ..Completion::default()
-        };
-        completion.run(
-            &self.files,
-            &LayerMount::directory(resources.work()?.path())?,
-        )
+        let completion = Completion { epoch: self.latest, ..Completion::default() };
+        completion.run(&self.files, &LayerMount::directory(resources.work()?.path())?)
     }
 
     /// Unpacks an archive. Anything else is a Dockerfile. Blocks.
@@ -111,15 +101,9 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
             bearer.or_else(|| remote.login.as_deref().map(basic))
         }
     };
-    let (client, allows_host) = (
-        job.resources.puller.registry(),
-        job.request.network == Network::Host,
-    );
-    let file = client.file(
-        &remote.url,
-        authorization.as_deref().map(String::as_str),
-        allows_host,
-    );
+    let (client, allows_host) =
+        (job.resources.puller.registry(), job.request.network == Network::Host);
+    let file = client.file(&remote.url, authorization.as_deref().map(String::as_str), allows_host);
     let mut file = file.await.map_err(|error| {
         Error::Refused(match error {
             FileError::InternalAddress(reason) => {
@@ -157,9 +141,7 @@ fn store_file(
 ) -> Result<(), Error> {
     let (file, digest) = store(content, path)?;
     if let Some(expected) = checksum.filter(|expected| *expected != digest) {
-        return Err(Error::Refused(format!(
-            "digest mismatch: expected {expected}, got {digest}"
-        )));
+        return Err(Error::Refused(format!("digest mismatch: expected {expected}, got {digest}")));
     }
     let set = file.set_permissions(Permissions::from_mode(DOWNLOAD_MODE));
     let set = set.and_then(|()| file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified.0)));
@@ -185,9 +167,7 @@ fn store(mut content: impl Read, path: &Path) -> Result<(File, Digest), Error> {
 async fn secret_text(job: &Job<'_>, ids: &[String]) -> Result<Option<Zeroizing<String>>, Error> {
     for id in ids {
         if let Some(value) = job.secret(id).await? {
-            return Ok(Some(Zeroizing::new(
-                String::from_utf8_lossy(&value).trim().to_owned(),
-            )));
+            return Ok(Some(Zeroizing::new(String::from_utf8_lossy(&value).trim().to_owned())));
         }
     }
     Ok(None)
@@ -200,9 +180,8 @@ fn basic(login: &str) -> Zeroizing<String> {
 
 /// Parses `Wed, 21 Oct 2015 07:28:00 GMT`.
 fn http_time(text: &str) -> Option<Timestamp> {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let [_, day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else {
         return None;
     };

@@ -57,25 +57,13 @@ impl<'a> Job<'a> {
             let words = [Some(crate::platform::text(platform)), position.stage.take()];
             position.stage = Some(words.into_iter().flatten().collect::<Vec<_>>().join(" "));
         }
-        self.client
-            .report(Event::Step {
-                number,
-                title,
-                state,
-            })
-            .await;
+        self.client.report(Event::Step { number, title, state }).await;
     }
 
     /// Adds a line to the output of a step.
     pub(crate) async fn note(&self, step: u32, line: &str) {
         let bytes = format!("{line}\n").into_bytes();
-        self.client
-            .report(Event::Output {
-                step,
-                is_error: true,
-                bytes,
-            })
-            .await;
+        self.client.report(Event::Output { step, is_error: true, bytes }).await;
     }
 
     /// Reports the start and the end of a step.
@@ -98,9 +86,9 @@ impl<'a> Job<'a> {
 
     pub(crate) async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
         match self.client.secret(id).await.map_err(Error::Client)? {
-            Some(value) if value.len() > SECRET_BYTES_MAX => Err(Error::Refused(format!(
-                "secret {id} has more than {SECRET_BYTES_MAX} bytes"
-            ))),
+            Some(value) if value.len() > SECRET_BYTES_MAX => {
+                Err(Error::Refused(format!("secret {id} has more than {SECRET_BYTES_MAX} bytes")))
+            }
             value => Ok(value),
         }
     }

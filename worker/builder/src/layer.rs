@@ -48,12 +48,7 @@ impl Completion {
             self.directory(&layer, Some(&base), "", 0)?;
             // Its own attributes do not matter, but are a part of the archive.
             let time = self.epoch.unwrap_or_default();
-            Ok(utimensat(
-                rustix::fs::CWD,
-                upper,
-                &times(time, 0),
-                AtFlags::empty(),
-            )?)
+            Ok(utimensat(rustix::fs::CWD, upper, &times(time, 0), AtFlags::empty())?)
         };
         complete().map_err(|error| Error::file("complete the layer in", upper, error))
     }
@@ -122,14 +117,8 @@ impl Completion {
 }
 
 fn times(seconds: i64, nanos: i64) -> Timestamps {
-    let time = Timespec {
-        tv_sec: seconds,
-        tv_nsec: nanos,
-    };
-    Timestamps {
-        last_access: time,
-        last_modification: time,
-    }
+    let time = Timespec { tv_sec: seconds, tv_nsec: nanos };
+    Timestamps { last_access: time, last_modification: time }
 }
 
 /// Whether a directory has the same owner and mode.
@@ -141,11 +130,7 @@ fn is_same(new: &Node, old: &Node) -> bool {
 /// Whether a directory hides the files of the lower ones.
 fn is_opaque(directory: &Node) -> io::Result<bool> {
     let mut value = [0; 1];
-    let found = fgetxattr(
-        directory.open_directory()?,
-        archive::opaque_attribute(),
-        &mut value,
-    );
+    let found = fgetxattr(directory.open_directory()?, archive::opaque_attribute(), &mut value);
     Ok(found.is_ok_and(|length| length == 1))
 }
 
@@ -162,22 +147,14 @@ mod tests {
     fn time_after_completion(epoch: Option<i64>) -> i64 {
         let dir = tempfile::tempdir().unwrap();
         let (upper, base) = (dir.path().join("upper"), dir.path().join("base"));
-        for path in [
-            "upper/etc",
-            "upper/run/secrets",
-            "upper/var/log",
-            "upper/own",
-            "base/var/log",
-        ] {
+        for path in ["upper/etc", "upper/run/secrets", "upper/var/log", "upper/own", "base/var/log"]
+        {
             std::fs::create_dir_all(dir.path().join(path)).unwrap();
         }
         for path in ["upper/etc/hosts", "upper/run/secrets/a", "upper/own/file"] {
             std::fs::write(dir.path().join(path), "").unwrap();
         }
-        let completion = Completion {
-            epoch,
-            ..Completion::default()
-        };
+        let completion = Completion { epoch, ..Completion::default() };
         let completion = completion.without_mounts(["/run/secrets/a"]);
         let base = LayerMount::directory(&base).unwrap();
         completion.run(&upper, &base).unwrap();

@@ -26,9 +26,7 @@ impl FileMode {
             )
         };
         if text.starts_with(|c: char| c.is_ascii_digit()) {
-            let mode = u32::from_str_radix(text, 8)
-                .ok()
-                .filter(|mode| *mode <= 0o7777);
+            let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
             return mode.map(Self::Octal).ok_or_else(invalid);
         }
         let clauses: Option<Vec<Clause>> = text.split(',').map(clause).collect();
@@ -78,11 +76,7 @@ fn clause(text: &str) -> Option<Clause> {
     let permissions = rest[1..].to_owned();
     let is_valid = permissions.chars().all(|c| "rwxXst".contains(c));
     is_valid.then(|| Clause {
-        users: if users.is_empty() {
-            0o7777
-        } else {
-            bits.iter().fold(0, |all, one| all | one)
-        },
+        users: if users.is_empty() { 0o7777 } else { bits.iter().fold(0, |all, one| all | one) },
         operator: rest.chars().next().unwrap_or('='),
         permissions,
     })

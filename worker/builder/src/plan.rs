@@ -92,13 +92,8 @@ fn target(file: &Dockerfile, name: &str) -> Result<usize, Error> {
     if name.is_empty() {
         return Ok(file.stages.len() - 1);
     }
-    let names = file
-        .stages
-        .iter()
-        .map(|stage| stage.from.value.name.as_deref());
-    let found = names
-        .clone()
-        .rposition(|own| own == Some(&name.to_lowercase()));
+    let names = file.stages.iter().map(|stage| stage.from.value.name.as_deref());
+    let found = names.clone().rposition(|own| own == Some(&name.to_lowercase()));
     found.ok_or_else(|| Error {
         message: format!(
             "target stage {name:?} could not be found{}",

@@ -3,9 +3,8 @@
 use types::Platform;
 
 /// Operating systems of images. Only those for Linux run programs; the others receive cross-compiled files.
-const SYSTEMS: [&str; 8] = [
-    "linux", "darwin", "freebsd", "netbsd", "openbsd", "wasi", "wasip1", "windows",
-];
+const SYSTEMS: [&str; 8] =
+    ["linux", "darwin", "freebsd", "netbsd", "openbsd", "wasi", "wasip1", "windows"];
 
 /// Docker omits the only variant of 64-bit ARM.
 pub(crate) fn shown_variant(platform: &Platform) -> &str {
@@ -31,12 +30,7 @@ pub fn parse_platform(text: &str) -> Result<Platform, String> {
         _ => ("", "", ""),
     };
     if !SYSTEMS.contains(&os) || architecture.is_empty() {
-        return Err(format!(
-            "platform {text:?} is not supported: use one like linux/amd64"
-        ));
+        return Err(format!("platform {text:?} is not supported: use one like linux/amd64"));
     }
-    Ok(Platform {
-        variant: variant.to_owned(),
-        ..Platform::new(os, architecture)
-    })
+    Ok(Platform { variant: variant.to_owned(), ..Platform::new(os, architecture) })
 }

@@ -78,9 +78,7 @@ pub(crate) struct Ended {
 impl Ended {
     /// Gives the files of the layer the owners that they had in the container. Blocks.
     pub(crate) fn restore_owners(&self) -> Result<(), Error> {
-        let restored = self
-            .ids
-            .map_or(Ok(()), |ids| owners::restore(&self.layer, ids.into()));
+        let restored = self.ids.map_or(Ok(()), |ids| owners::restore(&self.layer, ids.into()));
         restored.map_err(|error| Error::file("set the owners in", &self.layer, error))
     }
 }
@@ -169,9 +167,7 @@ impl Mounts {
             let socket = AgentSocket::open(self.scratch(), self.agents.len(), mount, ids)?;
             self.agents.push(socket);
         } else if mount.is_required {
-            return Err(Error::Refused(format!(
-                "SSH agent {id}: not found: use `--ssh {id}`"
-            )));
+            return Err(Error::Refused(format!("SSH agent {id}: not found: use `--ssh {id}`")));
         }
         Ok(())
     }
@@ -233,8 +229,7 @@ impl Program {
         let (secrets, mounts) = self.mounts.open(runtime)?;
         (spec.layers, spec.volumes, spec.mounts) = (self.layers, mounts.volumes, mounts.mounts);
         let agent = self.mounts.agents.first();
-        spec.env
-            .extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
+        spec.env.extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
         let (id, has_input) = (TaskId::generate(&mut OsRandom), spec.open_stdin);
         let has_network = step.network == Network::Default;
         let mut running = Running {
@@ -277,10 +272,7 @@ impl Program {
             attached.map_err(|error| Error::Network(error.to_string()))?;
         }
         let process = container.attach(has_input).await?;
-        container
-            .start()
-            .await
-            .map_err(|error| not_executed(&step, &error))?;
+        container.start().await.map_err(|error| not_executed(&step, &error))?;
         Ok((running, container, process))
     }
 }
@@ -309,13 +301,7 @@ async fn follow(
         for (is_error, bytes) in parts {
             let bytes = masks[usize::from(is_error)].apply(bytes, is_last);
             if !bytes.is_empty() {
-                client
-                    .report(Event::Output {
-                        step,
-                        is_error,
-                        bytes,
-                    })
-                    .await;
+                client.report(Event::Output { step, is_error, bytes }).await;
             }
         }
         if is_last {
@@ -325,9 +311,7 @@ async fn follow(
 }
 
 fn not_executed(step: &RunStep, error: &runtime::Error) -> Error {
-    let mut reason = error
-        .fault()
-        .map_or_else(|| failure::chain(error), ToString::to_string);
+    let mut reason = error.fault().map_or_else(|| failure::chain(error), ToString::to_string);
     if !Platform::current().can_run(&step.platform) {
         reason.push_str(&format!(
             "; this node needs an emulator for programs of {}: install the package qemu-user-static, or \
@@ -335,8 +319,5 @@ fn not_executed(step: &RunStep, error: &runtime::Error) -> Error {
             step.platform
         ));
     }
-    Error::Program {
-        program: step.args.join(" "),
-        reason: ProgramFailure::NotStarted(reason),
-    }
+    Error::Program { program: step.args.join(" "), reason: ProgramFailure::NotStarted(reason) }
 }

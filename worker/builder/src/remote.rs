@@ -60,9 +60,7 @@ impl Remote {
         }
         let (url, login) = split_login(text);
         if url.contains(|it: char| it.is_control() || it.is_whitespace()) {
-            return Err(format!(
-                "the URL {url:?} has a space or a control character"
-            ));
+            return Err(format!("the URL {url:?} has a space or a control character"));
         }
         let (address, options) = url.split_at(url.find(['?', '#']).unwrap_or(url.len()));
         let (url, kind) = if is_git || address.ends_with(".git") {
@@ -106,10 +104,7 @@ impl Remote {
 
     /// User, host and port.
     pub(crate) fn authority(&self) -> &str {
-        let rest = self
-            .url
-            .split_once("://")
-            .map_or(&*self.url, |(_, rest)| rest);
+        let rest = self.url.split_once("://").map_or(&*self.url, |(_, rest)| rest);
         rest.split(['/', '?', '#']).next().unwrap_or_default()
     }
 
@@ -170,16 +165,10 @@ impl Checkout {
     fn check(&self) -> Result<(), String> {
         let is_special = |it: char| it.is_control() || " :*?[\\^~".contains(it);
         if self.reference.starts_with(['-', '+']) || self.reference.contains(is_special) {
-            return Err(format!(
-                "{:?} is not a branch, tag or commit",
-                self.reference
-            ));
+            return Err(format!("{:?} is not a branch, tag or commit", self.reference));
         }
         if self.directory.split('/').any(|name| name == "..") {
-            return Err(format!(
-                "the directory {:?} is not in the repository",
-                self.directory
-            ));
+            return Err(format!("the directory {:?} is not in the repository", self.directory));
         }
         if is_hex(&self.checksum) {
             Ok(())
@@ -201,10 +190,7 @@ pub(crate) fn split_login(text: &str) -> (String, Option<String>) {
         let at = rest.split(['/', '?', '#']).next()?.rfind('@')?;
         let login = decoded(&rest[..at]);
         let colon = if login.contains(':') { "" } else { ":" };
-        Some((
-            format!("{scheme}://{}", &rest[at + 1..]),
-            Some(login + colon),
-        ))
+        Some((format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon)))
     });
     found.unwrap_or_else(|| (text.to_owned(), None))
 }
@@ -235,12 +221,7 @@ mod tests {
     fn repositories_have_a_reference_and_a_directory() {
         for (text, url, reference, directory) in [
             ("https://a.example/b.git", "https://a.example/b.git", "", ""),
-            (
-                "https://u:p@a.example/b.git#v1:c/d",
-                "https://a.example/b.git",
-                "v1",
-                "c/d",
-            ),
+            ("https://u:p@a.example/b.git#v1:c/d", "https://a.example/b.git", "v1", "c/d"),
             ("git@a.example:b#:c", "git@a.example:b", "", "c"),
             (
                 "ssh://u@a.example:2/b?tag=v%31&subdir=c",
@@ -271,10 +252,7 @@ mod tests {
         ] {
             assert_eq!(parsed(&format!("http://a.example{path}")).file_name(), name);
         }
-        assert_eq!(
-            parsed("http://u:p%40@a.example/b@c").login.as_deref(),
-            Some("u:p@")
-        );
+        assert_eq!(parsed("http://u:p%40@a.example/b@c").login.as_deref(), Some("u:p@"));
     }
 
     #[test]

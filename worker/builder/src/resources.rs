@@ -134,13 +134,9 @@ impl BuildResources {
         context::remove_unused(&self.contexts())?;
         let mounts = size(&self.directory.join(CACHES));
         let with_steps = || self.images().pinned_bytes() + mounts;
-        let steps = self
-            .cache
-            .reclaim(&|used| is_recent(used) || fits(&with_steps));
+        let steps = self.cache.reclaim(&|used| is_recent(used) || fits(&with_steps));
         let all = || self.usage().bytes;
-        self.caches
-            .reclaim(&|used| is_recent(used) || fits(&all))
-            .and(steps)
+        self.caches.reclaim(&|used| is_recent(used) || fits(&all)).and(steps)
     }
 
     /// Returns when the disk is nearly full even without the cache. A build must not use the rest, which
@@ -169,9 +165,7 @@ impl BuildResources {
 /// Reads or creates the salt. If it cannot be written, steps with secrets run again after a restart.
 fn salt(path: &Path) -> Vec<u8> {
     let new: [u8; 16] = OsRandom.bytes();
-    let stored = std::fs::read(path)
-        .ok()
-        .filter(|salt| salt.len() == new.len());
+    let stored = std::fs::read(path).ok().filter(|salt| salt.len() == new.len());
     stored.unwrap_or_else(|| {
         drop(files::replace_volatile(path, &new));
         new.to_vec()

@@ -86,10 +86,7 @@ pub(crate) fn select(
     let mut selected = Vec::new();
     for path in paths {
         match source.open(&path, OFlags::PATH) {
-            Ok(_) => selected.push(Selected {
-                path,
-                hidden_parents,
-            }),
+            Ok(_) => selected.push(Selected { path, hidden_parents }),
             Err(Errno::NOENT | Errno::NOTDIR) if is_any => {}
             Err(Errno::NOENT | Errno::NOTDIR) => {
                 return Err(missing(source, path));
@@ -114,10 +111,7 @@ fn missing(source: &LayerMount, path: String) -> Error {
         parent = joined(&parent, name);
     }
     let proposal = similar.map(|similar| format!(" (did you mean {similar}?)"));
-    Error::Missing {
-        path,
-        proposal: proposal.unwrap_or_default(),
-    }
+    Error::Missing { path, proposal: proposal.unwrap_or_default() }
 }
 
 fn invalid(pattern: &str) -> Error {
@@ -141,9 +135,7 @@ fn children(source: &LayerMount, path: &str) -> io::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     let names = directory.names()?.into_iter();
-    Ok(names
-        .filter_map(|name| String::from_utf8(name).ok())
-        .collect())
+    Ok(names.filter_map(|name| String::from_utf8(name).ok()).collect())
 }
 
 /// Adds everything below a directory whose path matches.

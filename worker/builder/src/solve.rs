@@ -92,10 +92,7 @@ impl<'a> Solver<'a> {
         }
         let layers = self.layers(&self.plan.result).await?;
         let results = self.results.into_iter().filter_map(OnceLock::into_inner);
-        Ok(Solved {
-            layers,
-            results: results.collect(),
-        })
+        Ok(Solved { layers, results: results.collect() })
     }
 
     async fn run_steps(&self) -> Result<(), Error> {
@@ -136,9 +133,7 @@ impl<'a> Solver<'a> {
         if !self.always_runs(step)
             && let Some(known) = self.known(key).await
         {
-            self.job
-                .report(number, &step.title, StepState::Cached)
-                .await;
+            self.job.report(number, &step.title, StepState::Cached).await;
             return Ok((key, known));
         }
         let executing = Box::pin(self.execute(step, base, inputs, number));
@@ -225,10 +220,7 @@ impl<'a> Solver<'a> {
         let operation = Operation::Copy(vec![CopyStep::content_of(".")]);
         let files = vec![Files::Context(context)];
         let (layer, _) = self.change_files(operation, Vec::new(), files).await?;
-        let result = StepResult {
-            layer: layer.clone(),
-            created: Timestamp::default(),
-        };
+        let result = StepResult { layer: layer.clone(), created: Timestamp::default() };
         cache.put(key, result);
         Ok(layer)
     }
@@ -268,10 +260,7 @@ impl<'a> Solver<'a> {
         inputs: Vec<Files>,
     ) -> Result<(LayerPin, Option<&'static str>), Error> {
         let (resources, base) = (Arc::clone(self.job.resources), Files::Layers(base));
-        let completion = Completion {
-            keeps_times: true,
-            ..self.completion()
-        };
+        let completion = Completion { keeps_times: true, ..self.completion() };
         let created = blocking(move || {
             let work = resources.work()?;
             make_work_directories(work.path())?;
@@ -307,10 +296,7 @@ impl<'a> Solver<'a> {
 
     fn completion(&self) -> Completion {
         let seconds = |time: Timestamp| i64::try_from(time.0 / 1_000_000_000).unwrap_or(i64::MAX);
-        Completion {
-            epoch: self.inputs.epoch.map(seconds),
-            ..Completion::default()
-        }
+        Completion { epoch: self.inputs.epoch.map(seconds), ..Completion::default() }
     }
 }
 

@@ -55,10 +55,5 @@ fn is_opaque(directory: &Path) -> bool {
 }
 
 fn make_opaque(directory: &Path) -> io::Result<()> {
-    Ok(setxattr(
-        directory,
-        opaque_attribute(),
-        b"y",
-        XattrFlags::empty(),
-    )?)
+    Ok(setxattr(directory, opaque_attribute(), b"y", XattrFlags::empty())?)
 }

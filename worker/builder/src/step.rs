@@ -103,11 +103,7 @@ impl Operation {
     pub(crate) fn sources(&self) -> Vec<&Source> {
         match self {
             Self::Copy(copies) => copies.iter().map(|copy| &copy.from).collect(),
-            Self::Run(run) => run
-                .mounts
-                .iter()
-                .filter_map(|mount| mount.from.as_ref())
-                .collect(),
+            Self::Run(run) => run.mounts.iter().filter_map(|mount| mount.from.as_ref()).collect(),
             Self::Fetch(_) | Self::WorkDir { .. } => Vec::new(),
         }
     }
@@ -173,11 +169,7 @@ pub(crate) struct CopyStep {
 impl CopyStep {
     /// Copies the content of a directory to the root.
     pub(crate) fn content_of(directory: &str) -> Self {
-        Self {
-            sources: vec![directory.to_owned()],
-            destination: "/".to_owned(),
-            ..Self::default()
-        }
+        Self { sources: vec![directory.to_owned()], destination: "/".to_owned(), ..Self::default() }
     }
 }
 

@@ -57,9 +57,7 @@ pub(crate) fn compare(copy: &mut Copy, listing: &Listing) -> Changes {
         }
         changes.changed.push(number);
     }
-    changes
-        .removed
-        .extend(std::mem::replace(copy, Copy::from_iter(kept)).into_keys());
+    changes.removed.extend(std::mem::replace(copy, Copy::from_iter(kept)).into_keys());
     changes.removed.sort_unstable_by(|a, b| b.cmp(a));
     changes
 }
@@ -98,10 +96,7 @@ pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
 
 /// Rejects a context without a file that the build needs. `paths` are its patterns; without any, it needs all.
 pub(crate) fn check_unlisted(listing: &Listing, paths: &[String]) -> Result<(), String> {
-    let patterns: Vec<_> = paths
-        .iter()
-        .filter_map(|path| PathPattern::new(path))
-        .collect();
+    let patterns: Vec<_> = paths.iter().filter_map(|path| PathPattern::new(path)).collect();
     for path in &listing.unlisted {
         if paths.is_empty() || patterns.iter().any(|pattern| pattern.covers(path)) {
             return Err(format!(
@@ -202,31 +197,20 @@ mod tests {
             ("f", "1", 0),
         ];
         let copy = Copy::from(files.map(|(path, text, inode)| {
-            let file = ContextFile {
-                inode,
-                ..file(path, FileKind::File { size: 1 }, 5)
-            };
-            (
-                path.to_owned(),
-                copied(&file, Some(Digest::of(text.as_bytes())), 0),
-            )
+            let file = ContextFile { inode, ..file(path, FileKind::File { size: 1 }, 5) };
+            (path.to_owned(), copied(&file, Some(Digest::of(text.as_bytes())), 0))
         }));
         assert_eq!(links(&copy), [("b", "a")]);
     }
 
     #[test]
     fn unlisted_files_only_stop_builds_that_need_them() {
-        let listing = Listing {
-            unlisted: vec!["docs/caf\u{fffd}.txt".to_owned()],
-            ..Listing::default()
-        };
+        let listing =
+            Listing { unlisted: vec!["docs/caf\u{fffd}.txt".to_owned()], ..Listing::default() };
         assert!(check_unlisted(&listing, &[]).is_err());
-        for (path, is_needed) in [
-            ("src", false),
-            ("docs/*.md", false),
-            ("docs/*.txt", true),
-            ("docs", true),
-        ] {
+        for (path, is_needed) in
+            [("src", false), ("docs/*.md", false), ("docs/*.txt", true), ("docs", true)]
+        {
             let checked = check_unlisted(&listing, &[path.to_owned()]);
             assert_eq!(checked.is_err(), is_needed, "{path}");
         }
@@ -235,10 +219,7 @@ mod tests {
     #[test]
     fn paths_stay_in_the_context() {
         let directory = |path: &str| file(path, FileKind::Directory, 0);
-        assert_eq!(
-            check(&listing(vec![directory("a"), directory("a/b")])),
-            Ok(())
-        );
+        assert_eq!(check(&listing(vec![directory("a"), directory("a/b")])), Ok(()));
         for paths in [
             &["../a"][..],
             &["/a"],

@@ -13,11 +13,7 @@ const DEPTH_MAX: usize = 256;
 /// A file of any type. Most regular files are never opened, or only once.
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
-    Regular {
-        directory: Arc<Node>,
-        name: Vec<u8>,
-        stat: Stat,
-    },
+    Regular { directory: Arc<Node>, name: Vec<u8>, stat: Stat },
     Open(Arc<Node>),
 }
 
@@ -34,11 +30,7 @@ impl Found {
             return Node::at(directory, name).map(Self::from);
         }
         let directory = Arc::clone(directory);
-        Ok(Self::Regular {
-            directory,
-            name,
-            stat,
-        })
+        Ok(Self::Regular { directory, name, stat })
     }
 
     pub(crate) fn stat(&self) -> &Stat {
@@ -58,9 +50,9 @@ impl Found {
 
     pub(crate) fn node(&self) -> io::Result<Arc<Node>> {
         match self {
-            Self::Regular {
-                directory, name, ..
-            } => Node::at(directory, name.as_slice()).map(Arc::new),
+            Self::Regular { directory, name, .. } => {
+                Node::at(directory, name.as_slice()).map(Arc::new)
+            }
             Self::Open(node) => Ok(Arc::clone(node)),
         }
     }
@@ -69,9 +61,9 @@ impl Found {
     pub(crate) fn open_file(&self, descriptors: &Descriptors) -> io::Result<File> {
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         match self {
-            Self::Regular {
-                directory, name, ..
-            } => Ok(openat(directory, name.as_slice(), flags, Mode::empty())?.into()),
+            Self::Regular { directory, name, .. } => {
+                Ok(openat(directory, name.as_slice(), flags, Mode::empty())?.into())
+            }
             Self::Open(node) => node.open_file(descriptors),
         }
     }

@@ -25,10 +25,7 @@ pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) ->
     let mut attributes = image.labels.clone();
     attributes.retain(|name, _| !name.starts_with("com.docker.swarm."));
     attributes.extend(plan::labels(task));
-    let event = Event {
-        attributes,
-        ..event
-    };
+    let event = Event { attributes, ..event };
     let event = event.with("image", &*task.spec.container.image);
     event.with("name", task.container_name())
 }
@@ -46,10 +43,7 @@ mod tests {
             labels: labels.map(|name| (name.to_owned(), "1".to_owned())).into(),
             ..ImageConfig::default()
         };
-        let local = Task {
-            service_id: ServiceId::MIN,
-            ..types::testing::task(1)
-        };
+        let local = Task { service_id: ServiceId::MIN, ..types::testing::task(1) };
         let event = container_event(&local, &image, "start");
         assert_eq!(labels.map(|name| event.attribute(name)), ["1", ""]);
     }

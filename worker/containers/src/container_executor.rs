@@ -109,9 +109,7 @@ impl ContainerExecutor {
             reported_networks: Mutex::default(),
             cleanup: tokio::sync::Mutex::default(),
         };
-        Ok(Self {
-            shared: Arc::new(shared),
-        })
+        Ok(Self { shared: Arc::new(shared) })
     }
 
     pub fn images(&self) -> &ImageStore {
@@ -160,9 +158,7 @@ impl ContainerExecutor {
         image: Option<ImageId>,
         with_size: bool,
     ) -> Result<ContainerDocument, executor::Error> {
-        let inspected = self
-            .shared
-            .inspect(Arc::new(task), container, image, with_size);
+        let inspected = self.shared.inspect(Arc::new(task), container, image, with_size);
         inspected.await
     }
 
@@ -350,14 +346,10 @@ impl Executor for ContainerExecutor {
         let ids = blocking(move || lister.list()).await.map_err(failed)?;
         let unknown: Vec<String> = ids.into_iter().filter(|id| !is_known(id)).collect();
         if !unknown.is_empty() {
-            tracing::info!(
-                containers = unknown.len(),
-                "removing containers of unknown tasks"
-            );
+            tracing::info!(containers = unknown.len(), "removing containers of unknown tasks");
         }
-        let mut removals = stream::iter(unknown)
-            .map(|id| remove(runtime, id))
-            .buffer_unordered(REMOVALS_MAX);
+        let mut removals =
+            stream::iter(unknown).map(|id| remove(runtime, id)).buffer_unordered(REMOVALS_MAX);
         let mut result = Ok(());
         while let Some(removed) = removals.next().await {
             result = result.and(removed.map_err(failed));

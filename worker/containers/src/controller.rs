@@ -224,13 +224,9 @@ impl Controller for ContainerController {
             None => plan::stop_signal_of_spec(&inner.task()),
         });
         let grace = task.spec.container.stop_grace();
-        let (signal, runs) = (
-            signal.await,
-            container.exit_status().is_ok_and(|it| it.is_none()),
-        );
+        let (signal, runs) = (signal.await, container.exit_status().is_ok_and(|it| it.is_none()));
         if runs {
-            self.inner
-                .report("kill", |event| event.with("signal", signal));
+            self.inner.report("kill", |event| event.with("signal", signal));
         }
         let exit = container.stop(signal, grace).await.map_err(passing)?;
         self.inner.note_exit(&exit).await;
@@ -280,10 +276,7 @@ impl Controller for ContainerController {
         let found = stream::once(async move {
             match inner.find().await {
                 Ok(Some(container)) => {
-                    let options = LogOptions {
-                        tail: None,
-                        ..options
-                    };
+                    let options = LogOptions { tail: None, ..options };
                     inner.shared.logs(inner.id, container, options).await
                 }
                 Ok(None) => stream::empty().boxed(),
@@ -384,11 +377,7 @@ impl Inner {
         let Some(record) = self.shared.records.get(self.id) else {
             return Ok(());
         };
-        let started = Record {
-            is_started: true,
-            started_at: Timestamp::now(),
-            ..record
-        };
+        let started = Record { is_started: true, started_at: Timestamp::now(), ..record };
         let written = self.shared.records.put(self.id, &started);
         written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))
     }
@@ -446,14 +435,11 @@ impl Inner {
             }
             let record = self.shared.records.get(self.id);
             let started = record.filter(|record| record.started_at.is_set());
-            let run = started.map_or(0, |record| {
-                exit.finished_at_ns.saturating_sub(record.started_at.0)
-            });
+            let run =
+                started.map_or(0, |record| exit.finished_at_ns.saturating_sub(record.started_at.0));
             let seconds = Duration::from_nanos(run).as_secs();
             self.report("die", |event| {
-                event
-                    .with("exitCode", exit.code)
-                    .with("execDuration", seconds)
+                event.with("exitCode", exit.code).with("execDuration", seconds)
             });
         }
         if let Err(error) = self.disconnect().await {

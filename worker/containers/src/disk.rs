@@ -53,9 +53,7 @@ impl Shared {
         blocking(move || {
             let check = || check(&shared.state_dir);
             let in_use = |image: &ImageId| shared.records.uses(image);
-            let reclaimed = shared
-                .images
-                .reclaim(&removable, &in_use, &|| check().is_ok());
+            let reclaimed = shared.images.reclaim(&removable, &in_use, &|| check().is_ok());
             if let Err(error) = reclaimed {
                 tracing::error!(%error, "failed to remove unused images from a full disk");
             }

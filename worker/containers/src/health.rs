@@ -106,10 +106,7 @@ impl Probe {
         log: &HealthLog,
         problem: &Problem,
     ) -> String {
-        let mut record = Record {
-            was_healthy: true,
-            ..Record::default()
-        };
+        let mut record = Record { was_healthy: true, ..Record::default() };
         log.resume();
         loop {
             let state = self.check(&mut record, container, log, problem).await;
@@ -185,12 +182,7 @@ impl Probe {
             (_, ProbeResult::Failed(why)) => (-1, why.clone()),
             (_, ProbeResult::Good) => (0, String::new()),
         };
-        log.add(HealthResult {
-            start,
-            end: Timestamp::now(),
-            exit_code,
-            output,
-        });
+        log.add(HealthResult { start, end: Timestamp::now(), exit_code, output });
         match &result {
             ProbeResult::Good => problem.clear(),
             ProbeResult::Failed(why) => problem.set(format!("health check failed: {why}")),
@@ -251,11 +243,7 @@ struct Record {
 
 impl Default for Record {
     fn default() -> Self {
-        Self {
-            started: Instant::now(),
-            was_healthy: false,
-            failures_in_row: 0,
-        }
+        Self { started: Instant::now(), was_healthy: false, failures_in_row: 0 }
     }
 }
 
@@ -301,22 +289,13 @@ mod tests {
             retries: 9,
             ..check(&["CMD", "probe", "-x"])
         };
-        let mut image = ImageConfig {
-            healthcheck: Some(of_image),
-            ..ImageConfig::default()
-        };
-        let spec = Healthcheck {
-            timeout: Duration::from_secs(2),
-            ..Healthcheck::default()
-        };
+        let mut image = ImageConfig { healthcheck: Some(of_image), ..ImageConfig::default() };
+        let spec = Healthcheck { timeout: Duration::from_secs(2), ..Healthcheck::default() };
         let probe = Probe::new(Some(&spec), &image).unwrap();
         assert_eq!(probe.args, ["probe", "-x"]);
         assert_eq!(probe.interval, Duration::from_secs(7));
         assert_eq!(probe.timeout, Duration::from_secs(2));
-        assert_eq!(
-            (probe.start_interval, probe.retries),
-            (START_INTERVAL_DEFAULT, 9)
-        );
+        assert_eq!((probe.start_interval, probe.retries), (START_INTERVAL_DEFAULT, 9));
         let command = check(&["CMD-SHELL", "a | b"]);
         let shell = Probe::new(Some(&command), &image).unwrap();
         assert_eq!(shell.args, ["/bin/sh", "-c", "a | b"]);
@@ -346,27 +325,15 @@ mod tests {
         let bad = || ProbeResult::Failed("bad".into());
         let at = Duration::from_secs;
         for (responses, verdict) in [
-            (
-                vec![(1, bad()), (2, bad()), (3, bad())],
-                HealthState::Unknown,
-            ),
+            (vec![(1, bad()), (2, bad()), (3, bad())], HealthState::Unknown),
             (vec![(11, bad())], HealthState::Unknown),
-            (
-                vec![(11, bad()), (12, bad())],
-                HealthState::Unhealthy("bad".into()),
-            ),
-            (
-                vec![(11, bad()), (12, ProbeResult::Good)],
-                HealthState::Healthy,
-            ),
+            (vec![(11, bad()), (12, bad())], HealthState::Unhealthy("bad".into())),
+            (vec![(11, bad()), (12, ProbeResult::Good)], HealthState::Healthy),
             (
                 vec![(1, ProbeResult::Good), (2, bad()), (3, bad())],
                 HealthState::Unhealthy("bad".into()),
             ),
-            (
-                vec![(11, bad()), (12, ProbeResult::Good), (13, bad())],
-                HealthState::Unknown,
-            ),
+            (vec![(11, bad()), (12, ProbeResult::Good), (13, bad())], HealthState::Unknown),
         ] {
             let mut record = Record::default();
             let mut last = HealthState::Unknown;

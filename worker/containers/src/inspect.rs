@@ -83,21 +83,8 @@ impl Shared {
         let image = self.images.config(&image_id);
         let image = image.map_err(|error| Error::fatal(&error))?;
         let mut plan = plan::plan(&task, self.node(), &image, Vec::new())?;
-        plan::follow_node(
-            &mut plan.spec.mounts,
-            &task.spec.container.mounts,
-            &self.state_dir,
-        );
-        Ok(Facts {
-            plan,
-            sandbox,
-            task,
-            container,
-            exit,
-            record,
-            image_id,
-            image,
-        })
+        plan::follow_node(&mut plan.spec.mounts, &task.spec.container.mounts, &self.state_dir);
+        Ok(Facts { plan, sandbox, task, container, exit, record, image_id, image })
     }
 }
 
@@ -160,10 +147,7 @@ impl Facts {
         State {
             oom_killed: exit.oom_killed,
             exit_code: exit.code,
-            error: exit
-                .error
-                .as_ref()
-                .map_or_else(String::new, ToString::to_string),
+            error: exit.error.as_ref().map_or_else(String::new, ToString::to_string),
             finished_at: Timestamp(exit.finished_at_ns),
             ..running
         }
@@ -201,9 +185,7 @@ impl Facts {
     fn mounts(&self, shared: &Shared) -> Vec<MountPoint> {
         let mounts = self.plan.spec.mounts.iter().map(|mount| {
             let (kind, source, propagation) = match &mount.source {
-                MountSource::Bind {
-                    path, propagation, ..
-                } => {
+                MountSource::Bind { path, propagation, .. } => {
                     let propagation = match propagation {
                         Propagation::Private => "rprivate",
                         Propagation::Slave => "rslave",
@@ -234,9 +216,7 @@ impl Facts {
                 name,
                 source: source.map_or_else(String::new, |path| path.display().to_string()),
                 destination: clean_path(&request.target),
-                driver: found
-                    .as_ref()
-                    .map_or_else(String::new, |it| it.volume.driver.clone()),
+                driver: found.as_ref().map_or_else(String::new, |it| it.volume.driver.clone()),
                 is_writable: !request.readonly,
                 ..MountPoint::default()
             }

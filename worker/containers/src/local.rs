@@ -84,10 +84,7 @@ impl ContainerExecutor {
         let config = shared.images.config(&image).map_err(failed)?;
         let layers = shared.images.layers(&image).map_err(failed)?;
         plan::plan(task, shared.node(), &config, layers.clone())?;
-        let mut spec = RuntimeSpec {
-            layers,
-            ..RuntimeSpec::default()
-        };
+        let mut spec = RuntimeSpec { layers, ..RuntimeSpec::default() };
         options.apply_to_files(&mut spec);
         let made = shared.runtime.make_files(task.id.as_str(), &spec);
         made.map(drop).map_err(|error| Error::fatal(&error))

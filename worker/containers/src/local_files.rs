@@ -35,10 +35,7 @@ impl ContainerFiles {
 /// A container that has its mounts because it runs, or that never gets them again.
 impl From<Container> for ContainerFiles {
     fn from(container: Container) -> Self {
-        Self {
-            container,
-            _volumes: None,
-        }
+        Self { container, _volumes: None }
     }
 }
 
@@ -54,10 +51,7 @@ impl VolumeUser {
         // A cleanup that has already begun would release its volumes.
         let _cleanup = shared.cleanup.lock().await;
         shared.locals().insert(id);
-        Self {
-            shared: Arc::clone(shared),
-            id,
-        }
+        Self { shared: Arc::clone(shared), id }
     }
 }
 
@@ -80,8 +74,7 @@ impl ContainerExecutor {
             let mut plan = plan_files(&shared, &new, image)?;
             plan.spec.mounts.clear();
             plan.spec.volumes.clear();
-            plan.volumes
-                .retain(|request| is_filled_early(&shared, request));
+            plan.volumes.retain(|request| is_filled_early(&shared, request));
             Ok::<_, Error>(plan)
         });
         let plan = planned.await?;
@@ -151,10 +144,7 @@ impl ContainerExecutor {
         for volume in &mut mounts.volumes {
             volume.copy = false;
         }
-        Ok(ContainerFiles {
-            container: container.with_mounts(mounts),
-            _volumes: Some(user),
-        })
+        Ok(ContainerFiles { container: container.with_mounts(mounts), _volumes: Some(user) })
     }
 }
 

@@ -30,10 +30,7 @@ impl LocalKeys {
         if let Some(puller) = puller {
             puller.set_local_keys(keys.clone());
         }
-        Ok(Self {
-            path,
-            stored: Mutex::new(keys),
-        })
+        Ok(Self { path, stored: Mutex::new(keys) })
     }
 
     /// Blocks for one small file, and only if the keys have changed.
@@ -42,10 +39,7 @@ impl LocalKeys {
         let written = match &keys {
             keys if *keys == *stored => Ok(()),
             keys if keys.is_empty() => files::remove(&self.path),
-            keys => files::replace(
-                &self.path,
-                &serde_json::to_vec(keys).expect("keys are texts"),
-            ),
+            keys => files::replace(&self.path, &serde_json::to_vec(keys).expect("keys are texts")),
         };
         match written {
             Ok(()) => stored.clone_from(&keys),

@@ -184,10 +184,7 @@ impl LocalOptions {
             return Ok(());
         }
         let privileges = &task.spec.container.privileges;
-        spec.capabilities = CapabilityChanges {
-            add: vec!["ALL".to_owned()],
-            drop: vec![],
-        };
+        spec.capabilities = CapabilityChanges { add: vec!["ALL".to_owned()], drop: vec![] };
         if privileges.seccomp.mode == SeccompMode::Default {
             spec.seccomp = Seccomp::Unconfined;
         }

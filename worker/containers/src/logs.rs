@@ -198,13 +198,7 @@ impl Reading {
         if self.has_ended || !self.options.follow {
             return Ok((StreamState::Done, self.lines.finish()));
         }
-        let Self {
-            container,
-            options,
-            reader,
-            mut lines,
-            ..
-        } = *self;
+        let Self { container, options, reader, mut lines, .. } = *self;
         let follower = Follower::new(&container.log_dir(), reader);
         let Some(follower) = there(follower.map(Some))? else {
             return Ok((StreamState::Done, lines.finish()));
@@ -248,13 +242,7 @@ impl Following {
     }
 
     fn at_end(self: Box<Self>) -> StreamState {
-        let Self {
-            container,
-            options,
-            follower,
-            lines,
-            ..
-        } = *self;
+        let Self { container, options, follower, lines, .. } = *self;
         StreamState::Reading(Box::new(Reading {
             container,
             options,
@@ -299,11 +287,7 @@ impl Lines {
     fn new(options: LogOptions, details: Labels) -> Self {
         Self {
             options,
-            details: if options.details {
-                details
-            } else {
-                Labels::new()
-            },
+            details: if options.details { details } else { Labels::new() },
             stdout: None,
             stderr: None,
         }
@@ -318,21 +302,13 @@ impl Lines {
             Stream::Notice if self.options.stderr => (LogStreamName::Stderr, &mut None),
             Stream::Stdout | Stream::Stderr | Stream::Notice => return None,
         };
-        let Record {
-            timestamp_ns,
-            end,
-            text,
-            ..
-        } = record;
+        let Record { timestamp_ns, end, text, .. } = record;
         let line = match begun.take() {
             Some(mut line) => {
                 line.text.extend_from_slice(&text);
                 line
             }
-            None => Begun {
-                timestamp: Timestamp(timestamp_ns),
-                text,
-            },
+            None => Begun { timestamp: Timestamp(timestamp_ns), text },
         };
         if end == LineEnd::Continued && line.text.len() < LINE_BYTES_MAX {
             *begun = Some(line);

@@ -43,9 +43,7 @@ pub(crate) fn describe(
 
 /// The `MemTotal` line, in bytes.
 fn memory_bytes(meminfo: &str) -> Option<u64> {
-    let total = meminfo
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kib: u64 = total.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kib.checked_mul(1024)
 }
@@ -57,10 +55,7 @@ mod tests {
     #[test]
     fn memory_is_read_in_bytes() {
         for (meminfo, expected) in [
-            (
-                "MemTotal:        8000000 kB\nMemFree: 1 kB\n",
-                Some(8_192_000_000),
-            ),
+            ("MemTotal:        8000000 kB\nMemFree: 1 kB\n", Some(8_192_000_000)),
             ("MemFree: 1 kB\n", None),
             ("MemTotal: many kB\n", None),
             ("MemTotal: 18446744073709551615 kB\n", None),
@@ -72,12 +67,8 @@ mod tests {
     #[test]
     fn description_of_this_machine_is_complete() {
         let labels = Labels::from([("disk".to_owned(), "ssd".to_owned())]);
-        let description = describe(
-            "m1".to_owned(),
-            platform(),
-            labels.clone(),
-            GenericResources::default(),
-        );
+        let description =
+            describe("m1".to_owned(), platform(), labels.clone(), GenericResources::default());
         let description = description.unwrap();
         assert_eq!(description.hostname, "m1");
         assert_eq!(description.platform.os, "linux");

@@ -34,10 +34,7 @@ pub(crate) fn hosts(
 /// The lines for the container's hostname.
 pub(crate) fn own_hosts(task: &Task, hostname: &str, own: Vec<IpAddr>) -> Vec<HostEntry> {
     let names = with_variants(own_name(task, hostname), task);
-    let entry = |address| HostEntry {
-        address,
-        names: names.clone(),
-    };
+    let entry = |address| HostEntry { address, names: names.clone() };
     own.into_iter().map(entry).collect()
 }
 
@@ -90,11 +87,7 @@ pub(crate) fn resolver(
     } else {
         ResolvConf::without_us(machine, &user)
     };
-    Some(Dns {
-        nameservers: conf.servers,
-        search: conf.search,
-        options: conf.options,
-    })
+    Some(Dns { nameservers: conf.servers, search: conf.search, options: conf.options })
 }
 
 /// Replaces the DNS settings of a running container whose networks have changed, unless one of its programs

@@ -26,9 +26,8 @@ impl NodeResources {
             if kind.is_empty() || value.is_empty() {
                 return Err(format!("{text:?} must be KIND=NUMBER or KIND=NAME"));
             }
-            let amount = value
-                .parse()
-                .map_or(Amount::Names(vec![value.to_owned()]), Amount::Number);
+            let amount =
+                value.parse().map_or(Amount::Names(vec![value.to_owned()]), Amount::Number);
             match (kinds.get_mut(kind), amount) {
                 (None, amount) => drop(kinds.insert(kind.to_owned(), amount)),
                 (Some(Amount::Names(names)), Amount::Names(more)) if !names.contains(&more[0]) => {
@@ -47,11 +46,7 @@ impl NodeResources {
             Amount::Names(names) => names.len() as u64,
         };
         let kinds = self.0.iter();
-        GenericResources(
-            kinds
-                .map(|(kind, amount)| (kind.clone(), number(amount)))
-                .collect(),
-        )
+        GenericResources(kinds.map(|(kind, amount)| (kind.clone(), number(amount))).collect())
     }
 
     /// Selects names that no other container uses. Resources without names have none.
@@ -84,16 +79,10 @@ impl NodeResources {
 pub(crate) fn environment(requested: &GenericResources, names: &ReservedNames) -> Vec<String> {
     let variable = |(kind, number): (&String, &u64)| {
         let plain = |c: char| {
-            if c.is_ascii_alphanumeric() {
-                c.to_ascii_uppercase()
-            } else {
-                '_'
-            }
+            if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }
         };
         let name: String = kind.chars().map(plain).collect();
-        let value = names
-            .get(kind)
-            .map_or_else(|| number.to_string(), |names| names.join(","));
+        let value = names.get(kind).map_or_else(|| number.to_string(), |names| names.join(","));
         format!("DOCKER_RESOURCE_{name}={value}")
     };
     requested.0.iter().map(variable).collect()
@@ -104,30 +93,20 @@ mod tests {
     use super::*;
 
     fn parse(texts: &[&str]) -> Result<NodeResources, String> {
-        NodeResources::parse(
-            &texts
-                .iter()
-                .map(|text| (*text).to_owned())
-                .collect::<Vec<_>>(),
-        )
+        NodeResources::parse(&texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
     }
 
     #[test]
     fn containers_use_different_resources() {
         let node = parse(&["gpu=a,gpu=b", "gpu=c", "ssd=4"]).unwrap();
         let request = |kinds: &[(&str, u64)]| {
-            let kinds = kinds
-                .iter()
-                .map(|(kind, number)| ((*kind).to_owned(), *number));
+            let kinds = kinds.iter().map(|(kind, number)| ((*kind).to_owned(), *number));
             GenericResources(kinds.collect())
         };
         assert_eq!(node.numbers(), request(&[("gpu", 3), ("ssd", 4)]));
         let two = request(&[("gpu", 2), ("ssd", 1)]);
         let first = node.select(&two, [].iter()).unwrap();
-        assert_eq!(
-            environment(&two, &first),
-            ["DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=1"]
-        );
+        assert_eq!(environment(&two, &first), ["DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=1"]);
         let used = [first];
         assert!(node.select(&two, used.iter()).unwrap_err().contains("gpu"));
         let last = node.select(&request(&[("gpu", 1)]), used.iter()).unwrap();

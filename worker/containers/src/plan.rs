@@ -50,10 +50,7 @@ pub(crate) struct Plan {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error("expanding {field} failed: {source}")]
-    Template {
-        field: &'static str,
-        source: task::Error,
-    },
+    Template { field: &'static str, source: task::Error },
     #[error("no command specified")]
     NoCommand,
     /// The value is from an image, or from managers of another version.
@@ -76,10 +73,7 @@ pub(crate) enum Error {
 }
 
 fn valid<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Error> {
-    value.map_err(|reason| Error::Value {
-        field: field.to_string(),
-        reason: reason.to_string(),
-    })
+    value.map_err(|reason| Error::Value { field: field.to_string(), reason: reason.to_string() })
 }
 
 /// Plans the container of `task` from its image.
@@ -89,10 +83,7 @@ pub(crate) fn plan(
     image: &ImageConfig,
     layers: Vec<PathBuf>,
 ) -> Result<Plan, Error> {
-    let spec = RuntimeSpec {
-        layers,
-        ..runtime_spec(task, node, image)?
-    };
+    let spec = RuntimeSpec { layers, ..runtime_spec(task, node, image)? };
     Ok(Plan {
         spec,
         stop_signal: stop_signal(&task.spec.container.stop_signal, &image.stop_signal)?,
@@ -165,13 +156,7 @@ fn runtime_spec(task: &Task, node: TaskNode<'_>, of: &ImageConfig) -> Result<Run
 
 /// The defaults of the runtime, with these privileges.
 fn confined(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
-    let Privileges {
-        no_new_privileges,
-        seccomp,
-        apparmor,
-        selinux,
-        writable_cgroups,
-    } = privileges;
+    let Privileges { no_new_privileges, seccomp, apparmor, selinux, writable_cgroups } = privileges;
     Ok(RuntimeSpec {
         no_new_privileges: *no_new_privileges,
         seccomp: self::seccomp(seccomp)?,
@@ -186,14 +171,8 @@ fn confined(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
 /// Whether a node can create the container of a task, for tests of other crates.
 #[doc(hidden)]
 pub fn try_plan(task: &Task) -> Result<(), String> {
-    let image = ImageConfig {
-        cmd: vec!["program".to_owned()],
-        ..ImageConfig::default()
-    };
-    let node = TaskNode {
-        hostname: "node",
-        platform: &Platform::default(),
-    };
+    let image = ImageConfig { cmd: vec!["program".to_owned()], ..ImageConfig::default() };
+    let node = TaskNode { hostname: "node", platform: &Platform::default() };
     let plan = plan(task, node, &image, vec![]);
     let resolved = plan.and_then(|plan| resolve(plan, task, &[], None));
     resolved.map(drop).map_err(|error| error.to_string())
@@ -249,10 +228,8 @@ fn env(
         let Variable { name, value } = valid("Env", Variable::parse(entry))?;
         let entry = match value {
             Some(value) => {
-                let value = expand(value, task, node).map_err(|source| Error::Template {
-                    field: "env",
-                    source,
-                })?;
+                let value = expand(value, task, node)
+                    .map_err(|source| Error::Template { field: "env", source })?;
                 format!("{name}={value}")
             }
             None => name.to_owned(),
@@ -279,27 +256,18 @@ fn capability_changes(
     add: &BTreeSet<Text<Capability>>,
     drop: &BTreeSet<Text<Capability>>,
 ) -> Result<CapabilityChanges, Error> {
-    Ok(CapabilityChanges {
-        add: capabilities(add)?,
-        drop: capabilities(drop)?,
-    })
+    Ok(CapabilityChanges { add: capabilities(add)?, drop: capabilities(drop)? })
 }
 
 fn capabilities(names: &BTreeSet<Text<Capability>>) -> Result<Vec<String>, Error> {
     let names = names.iter();
-    names
-        .map(|name| valid("Capability", name.value()).map(|_| name.to_string()))
-        .collect()
+    names.map(|name| valid("Capability", name.value()).map(|_| name.to_string())).collect()
 }
 
 fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
     valid("Ulimits", ulimit.name.value())?;
     let (soft, hard) = valid("Ulimits", ulimit.limits())?;
-    Ok(Rlimit {
-        name: ulimit.name.to_string(),
-        soft,
-        hard,
-    })
+    Ok(Rlimit { name: ulimit.name.to_string(), soft, hard })
 }
 
 /// The limits of a container without a service. Its reservation is for the kernel, not for a scheduler.
@@ -431,11 +399,7 @@ pub fn labels(task: &Task) -> Labels {
 }
 
 fn either<'a>(requested: &'a str, of_image: &'a str) -> &'a str {
-    if requested.is_empty() {
-        of_image
-    } else {
-        requested
-    }
+    if requested.is_empty() { of_image } else { requested }
 }
 
 #[cfg(test)]

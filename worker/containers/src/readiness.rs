@@ -79,12 +79,7 @@ impl Ports {
         };
         // The state of other sockets is unknown.
         ports.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
-        Self {
-            ports,
-            are_published,
-            routed,
-            listen_timeout: task.listen_timeout,
-        }
+        Self { ports, are_published, routed, listen_timeout: task.listen_timeout }
     }
 
     /// Waits until a container with routes listens. A new version needs all of their ports, and fails with the
@@ -101,13 +96,10 @@ impl Ports {
             }
             let reason = describe(&(&self.routed - open));
             let elapsed = started.elapsed();
-            if let Some(limit) = self
-                .listen_timeout
-                .filter(|limit| !limit.is_zero() && elapsed >= *limit)
+            if let Some(limit) =
+                self.listen_timeout.filter(|limit| !limit.is_zero() && elapsed >= *limit)
             {
-                return Err(format!(
-                    "{reason} after {limit:?} (--update-listen-timeout)"
-                ));
+                return Err(format!("{reason} after {limit:?} (--update-listen-timeout)"));
             }
             if elapsed >= REPORTED_AFTER {
                 problem.set(reason);
@@ -253,13 +245,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn published_ports_without_a_program_are_reported() {
         let own = i32::try_from(std::process::id()).unwrap();
-        for (are_published, expected) in [
-            (
-                true,
-                "no program in the container listens on port 1/tcp, 2/tcp",
-            ),
-            (false, ""),
-        ] {
+        for (are_published, expected) in
+            [(true, "no program in the container listens on port 1/tcp, 2/tcp"), (false, "")]
+        {
             let ports = Ports {
                 ports: [(Protocol::Tcp, 1), (Protocol::Tcp, 2)].into(),
                 are_published,
@@ -269,10 +257,7 @@ mod tests {
             let problem = Problem::default();
             let mut seen = problem.subscribe();
             ports.until_ready(own, &problem).await;
-            assert!(
-                seen.has_changed().unwrap(),
-                "it is visible while the task waits"
-            );
+            assert!(seen.has_changed().unwrap(), "it is visible while the task waits");
             assert_eq!(*seen.borrow_and_update(), expected);
         }
     }
@@ -307,10 +292,7 @@ mod tests {
 
     #[test]
     fn published_ports_take_precedence_over_exposed_ones() {
-        let published = |target_port| PublishedPort {
-            target_port,
-            ..PublishedPort::default()
-        };
+        let published = |target_port| PublishedPort { target_port, ..PublishedPort::default() };
         let mut task = types::testing::task(1);
         let exposed = ["80/tcp", "53/udp", "9/sctp", "x/tcp"].map(str::to_owned);
         let mut endpoints = EndpointTable::default();

@@ -119,11 +119,8 @@ impl Records {
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         let failed = || failed_to("read the container records in", dir);
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
-        let records = Self {
-            dir: dir.to_owned(),
-            claims: Mutex::default(),
-            reserved: Mutex::default(),
-        };
+        let records =
+            Self { dir: dir.to_owned(), claims: Mutex::default(), reserved: Mutex::default() };
         for entry in std::fs::read_dir(dir).map_err(failed())? {
             let name = entry.map_err(failed())?.file_name();
             let Some(task) = name.to_str().and_then(task_of) else {
@@ -153,9 +150,7 @@ impl Records {
     /// The images of all containers, each starting with its own.
     pub(crate) fn images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
         let claims = self.claims();
-        let images = claims
-            .iter()
-            .map(|(task, claim)| (*task, claim.images.clone()));
+        let images = claims.iter().map(|(task, claim)| (*task, claim.images.clone()));
         images.collect()
     }
 
@@ -196,10 +191,7 @@ impl Records {
         let record = self.get(task);
         if let Some(record) = record.filter(|record| !record.resources.is_empty()) {
             // Otherwise the next daemon would reserve them again.
-            let without = Record {
-                resources: ReservedNames::new(),
-                ..record
-            };
+            let without = Record { resources: ReservedNames::new(), ..record };
             self.put(task, &without)?;
         }
         Ok(())
@@ -252,9 +244,7 @@ impl Records {
 
     /// Whether a container uses `image`, or is about to.
     pub(crate) fn uses(&self, image: &ImageId) -> bool {
-        self.claims()
-            .values()
-            .any(|claim| claim.images.contains(image))
+        self.claims().values().any(|claim| claim.images.contains(image))
     }
 
     fn claims(&self) -> MutexGuard<'_, BTreeMap<TaskId, Claim>> {
@@ -361,10 +351,7 @@ mod tests {
         let request = GenericResources([("gpu".to_owned(), 1)].into());
         let records = Records::open(dir.path()).unwrap();
         let resources = records.reserve(one, &node, &request).unwrap();
-        let record = Record {
-            resources: resources.clone(),
-            ..record(b"x")
-        };
+        let record = Record { resources: resources.clone(), ..record(b"x") };
         records.put(one, &record).unwrap();
         let records = Records::open(dir.path()).unwrap();
         assert!(records.reserve(two, &node, &request).is_err());
@@ -383,12 +370,7 @@ mod tests {
         records.put(two, &record(b"y")).unwrap();
         std::fs::write(dir.path().join(".tmp123"), "half").unwrap();
         std::fs::write(records.path(TaskId::from_number(3)), "{").unwrap();
-        assert_eq!(
-            Records::open(dir.path())
-                .unwrap()
-                .get(TaskId::from_number(3)),
-            None
-        );
+        assert_eq!(Records::open(dir.path()).unwrap().get(TaskId::from_number(3)), None);
         records.retain(|task| task == two).unwrap();
         assert!(!records.uses(&image(b"x")) && records.uses(&image(b"y")));
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);

@@ -101,8 +101,7 @@ impl Shared {
         let mut names = self.volumes.owned_by(task);
         names.extend(self.records.get(task).unwrap_or_default().volumes);
         for name in names {
-            self.events
-                .report(self.volume_event(task, &name, "unmount"));
+            self.events.report(self.volume_event(task, &name, "unmount"));
         }
     }
 
@@ -115,9 +114,6 @@ impl Shared {
     }
 
     pub(crate) fn node(&self) -> TaskNode<'_> {
-        TaskNode {
-            hostname: &self.hostname,
-            platform: &self.platform,
-        }
+        TaskNode { hostname: &self.hostname, platform: &self.platform }
     }
 }

@@ -19,9 +19,7 @@ pub fn listening(net: &Path, protocol: Protocol) -> Vec<SocketAddr> {
     let tables = [protocol.to_string(), format!("{protocol}6")];
     // Without IPv6, its tables are missing.
     let tables = tables.map(|table| std::fs::read_to_string(net.join(table)).unwrap_or_default());
-    let addresses = tables
-        .iter()
-        .flat_map(|table| local_addresses(table, state));
+    let addresses = tables.iter().flat_map(|table| local_addresses(table, state));
     addresses.collect()
 }
 
@@ -68,9 +66,8 @@ mod tests {
    4: 0000000000000000FFFF00000201000A:0053 00000000000000000000000000000000:0000 0A 0:0 0:0 0 0 0 5
    5: 000000:0054 00000000:0000 0A 0:0 0:0 0 0 0 5
    broken";
-        let found: Vec<String> = local_addresses(sockets, "0A")
-            .map(|address| address.to_string())
-            .collect();
+        let found: Vec<String> =
+            local_addresses(sockets, "0A").map(|address| address.to_string()).collect();
         let expected = ["0.0.0.0:8080", "127.0.0.1:80", "[::1]:82", "10.0.1.2:83"];
         assert_eq!(found, expected);
     }

@@ -23,9 +23,7 @@ impl Shared {
 
     pub(crate) async fn cpu_times(self: &Arc<Self>) -> BTreeMap<TaskId, Duration> {
         let usage = self.usage().await.into_iter();
-        usage
-            .filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu)))
-            .collect()
+        usage.filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu))).collect()
     }
 
     async fn usage(self: &Arc<Self>) -> BTreeMap<String, Usage> {
@@ -72,38 +70,20 @@ mod tests {
 
     #[test]
     fn containers_of_a_slot_are_added() {
-        let slot = |service: &str, slot| ServiceSlot {
-            service: service.to_owned(),
-            slot,
-        };
+        let slot = |service: &str, slot| ServiceSlot { service: service.to_owned(), slot };
         let tasks = [1, 2, 3, 4, 5].map(TaskId::from_number);
         let slots = [slot("web", 1), slot("web", 1), slot("db", 1), slot("", 0)];
         let slots = tasks.into_iter().zip(slots).collect();
-        let usage = Usage {
-            cpu: Duration::from_secs(2),
-            memory_bytes: 10,
-            ..Usage::default()
-        };
+        let usage = Usage { cpu: Duration::from_secs(2), memory_bytes: 10, ..Usage::default() };
         let usages = tasks.map(|task| (task.to_string(), usage));
         let mut usages = BTreeMap::from(usages);
         usages.insert("other".to_owned(), usage);
         let found = by_slot(&usages, &slots);
         let found: Vec<_> = found
             .iter()
-            .map(|it| {
-                (
-                    it.service.as_str(),
-                    it.slot,
-                    it.containers,
-                    it.cpu,
-                    it.memory_bytes,
-                )
-            })
+            .map(|it| (it.service.as_str(), it.slot, it.containers, it.cpu, it.memory_bytes))
             .collect();
         let secs = Duration::from_secs;
-        assert_eq!(
-            found,
-            [("db", 1, 1, secs(2), 10), ("web", 1, 2, secs(4), 20)]
-        );
+        assert_eq!(found, [("db", 1, 1, secs(2), 10), ("web", 1, 2, secs(4), 20)]);
     }
 }

@@ -36,28 +36,19 @@ impl Turns {
     pub(crate) fn new() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let semaphore = || Arc::new(Semaphore::new(TURNS_PER_CPU * cpus));
-        Self {
-            turns: semaphore(),
-            queue: semaphore(),
-        }
+        Self { turns: semaphore(), queue: semaphore() }
     }
 
     /// Waits for a turn to create or remove a container.
     pub(crate) async fn change(&self) -> Turn {
         // The semaphores are never closed, so a permit always becomes available.
         let _queued = self.queue.clone().acquire_owned().await.ok();
-        Turn {
-            _queued,
-            ..self.start().await
-        }
+        Turn { _queued, ..self.start().await }
     }
 
     /// Waits for a turn to start a created container.
     pub(crate) async fn start(&self) -> Turn {
-        Turn {
-            _turn: self.turns.clone().acquire_owned().await.ok(),
-            _queued: None,
-        }
+        Turn { _turn: self.turns.clone().acquire_owned().await.ok(), _queued: None }
     }
 }
 

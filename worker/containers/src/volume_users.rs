@@ -31,9 +31,7 @@ impl ContainerExecutor {
         let failed = |error: runtime::Error| Error::temporary(&error);
         let found = self.runtime().attach(task.as_str()).await;
         let Some(container) = found.map_err(failed)? else {
-            return Err(Error::Temporary(format!(
-                "container {task} is starting: try again"
-            )));
+            return Err(Error::Temporary(format!("container {task} is starting: try again")));
         };
         // It would continue when the first of both ends.
         if container.is_held() {

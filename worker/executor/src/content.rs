@@ -78,10 +78,7 @@ impl Contents {
     #[must_use]
     pub fn new() -> Self {
         let key = OpenKey::generate().expect("the system has randomness");
-        Self {
-            key: Arc::new(key),
-            held: Arc::default(),
-        }
+        Self { key: Arc::new(key), held: Arc::default() }
     }
 
     /// Public key with which managers encrypt contents for this node.
@@ -111,10 +108,7 @@ impl Contents {
     /// one.
     pub fn open(&self, task: TaskId, used: &ContentUse<'_>) -> Result<Opened, ContentError> {
         let shared = used.key();
-        let own = ContentKey {
-            task: Some(task),
-            ..shared
-        };
+        let own = ContentKey { task: Some(task), ..shared };
         let (kind, name, version) = (used.id.kind(), used.name.to_owned(), used.version);
         let found = {
             let held = self.held();
@@ -125,11 +119,7 @@ impl Contents {
             kind,
             name: name.clone(),
             version,
-            reason: if reason.is_empty() {
-                String::new()
-            } else {
-                format!(": {reason}")
-            },
+            reason: if reason.is_empty() { String::new() } else { format!(": {reason}") },
         };
         let Some((key, content)) = found else {
             return Err(waiting(""));
@@ -147,10 +137,7 @@ impl Contents {
                 })?
             }
         };
-        Ok(Opened {
-            data,
-            is_template: content.is_template,
-        })
+        Ok(Opened { data, is_template: content.is_template })
     }
 
     /// Decrypts registry credentials for the image of a task.
@@ -160,8 +147,7 @@ impl Contents {
 
     /// Decrypts the certificate chain and the key of a host.
     pub fn open_route_key(&self, host: &str, sealed: &[u8]) -> Result<Plain, seal::Error> {
-        self.key
-            .open(&types::certificate::key_context(host), sealed)
+        self.key.open(&types::certificate::key_context(host), sealed)
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<ContentKey, Content>> {
@@ -197,10 +183,7 @@ mod tests {
     fn sealed(contents: &Contents, key: ContentKey, text: &str) -> Content {
         let plain = Plain::new(text.as_bytes().to_vec());
         let sealed = contents.seal_key().seal(&key.context(), plain).unwrap();
-        Content {
-            data: Data::Sealed(SecretBytes::new(sealed)),
-            is_template: false,
-        }
+        Content { data: Data::Sealed(SecretBytes::new(sealed)), is_template: false }
     }
 
     #[test]
@@ -211,19 +194,10 @@ mod tests {
         assert_eq!(waiting, "waiting for secret db version 2 from the managers");
         let shared = used().key();
         contents.put(shared, sealed(&contents, shared, "all"));
-        assert_eq!(
-            contents.open(task, &used()).unwrap().data.as_slice(),
-            b"all"
-        );
-        let own = ContentKey {
-            task: Some(task),
-            ..shared
-        };
+        assert_eq!(contents.open(task, &used()).unwrap().data.as_slice(), b"all");
+        let own = ContentKey { task: Some(task), ..shared };
         contents.put(own, sealed(&contents, own, "one"));
-        assert_eq!(
-            contents.open(task, &used()).unwrap().data.as_slice(),
-            b"one"
-        );
+        assert_eq!(contents.open(task, &used()).unwrap().data.as_slice(), b"one");
         contents.retain(&BTreeSet::from([shared]));
         assert_eq!(contents.keys(), [shared]);
         contents.remove(&shared);
@@ -234,23 +208,13 @@ mod tests {
     fn envelope_of_other_content_is_rejected_with_reason() {
         let contents = Contents::new();
         let shared = used().key();
-        let other = ContentKey {
-            version: 1,
-            ..shared
-        };
+        let other = ContentKey { version: 1, ..shared };
         contents.put(shared, sealed(&contents, other, "old"));
         let error = contents.open(TaskId::from_number(7), &used()).unwrap_err();
         assert!(matches!(error, ContentError::Unopened { .. }), "{error}");
-        let problem = Content {
-            data: Data::Missing("vault is down".into()),
-            is_template: false,
-        };
+        let problem = Content { data: Data::Missing("vault is down".into()), is_template: false };
         contents.put(shared, problem);
         let waiting = contents.open(TaskId::from_number(7), &used()).unwrap_err();
-        assert!(
-            waiting
-                .to_string()
-                .ends_with("from the managers: vault is down")
-        );
+        assert!(waiting.to_string().ends_with("from the managers: vault is down"));
     }
 }

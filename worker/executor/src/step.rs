@@ -79,13 +79,9 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
         Action::Rest => Outcome::Rest,
         Action::Accept => moved(TaskState::Accepted, "accepted"),
         Action::BeginPrepare => moved(TaskState::Preparing, "preparing"),
-        Action::Prepare => settle(
-            state,
-            "preparing",
-            controller.prepare().await,
-            TaskState::Ready,
-            "prepared",
-        ),
+        Action::Prepare => {
+            settle(state, "preparing", controller.prepare().await, TaskState::Ready, "prepared")
+        }
         Action::BeginStart => moved(TaskState::Starting, "starting"),
         Action::Start => match controller.start().await {
             // RUNNING, however briefly, would attract connections and let an update stop the previous task.
@@ -93,13 +89,9 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
             result => settle(state, "starting", result, TaskState::Running, "started"),
         },
         Action::Wait => wait(state, controller).await,
-        Action::Shutdown => settle(
-            state,
-            "shutdown",
-            controller.shutdown().await,
-            TaskState::Shutdown,
-            "shutdown",
-        ),
+        Action::Shutdown => {
+            settle(state, "shutdown", controller.shutdown().await, TaskState::Shutdown, "shutdown")
+        }
     }
 }
 
@@ -115,11 +107,7 @@ async fn wait(from: TaskState, controller: &dyn Controller) -> Outcome {
 }
 
 fn moved(state: TaskState, message: &'static str) -> Outcome {
-    Outcome::Moved {
-        state,
-        message,
-        err: String::new(),
-    }
+    Outcome::Moved { state, message, err: String::new() }
 }
 
 fn settle(
@@ -139,16 +127,9 @@ fn failed(from: TaskState, doing: &'static str, error: Error) -> Outcome {
     match error {
         Error::Temporary(err) => Outcome::Retry { err },
         Error::Fatal(err) => {
-            let state = if from < TaskState::Starting {
-                TaskState::Rejected
-            } else {
-                TaskState::Failed
-            };
-            Outcome::Moved {
-                state,
-                message: doing,
-                err,
-            }
+            let state =
+                if from < TaskState::Starting { TaskState::Rejected } else { TaskState::Failed };
+            Outcome::Moved { state, message: doing, err }
         }
     }
 }
@@ -163,11 +144,7 @@ fn ended(exit: &Exit) -> Outcome {
         err.push_str(": ");
         err.push_str(&exit.reason);
     }
-    Outcome::Moved {
-        state: TaskState::Failed,
-        message: "started",
-        err,
-    }
+    Outcome::Moved { state: TaskState::Failed, message: "started", err }
 }
 
 #[cfg(test)]

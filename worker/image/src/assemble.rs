@@ -60,10 +60,7 @@ impl ImageStore {
     pub fn pin_layer(&self, digest: Digest) -> Option<LayerPin> {
         let mut pins = Pins::new(Arc::clone(&self.dir));
         let is_here = pins.pin(digest);
-        is_here.then(|| LayerPin {
-            digest,
-            _pins: Arc::new(pins),
-        })
+        is_here.then(|| LayerPin { digest, _pins: Arc::new(pins) })
     }
 
     /// Adds a layer. Its files are in the format of overlayfs, on the file system of the store, and moved to
@@ -78,11 +75,7 @@ impl ImageStore {
         let path = staging.spool();
         let moved = path.join(FILES);
         std::fs::rename(files, &moved).map_err(|e| Error::store("move", files, e))?;
-        let layer = StagedLayer {
-            digest,
-            path,
-            record,
-        };
+        let layer = StagedLayer { digest, path, record };
         self.commit_layer(layer)
     }
 
@@ -101,10 +94,7 @@ impl ImageStore {
         let mut pins = Pins::new(Arc::clone(&self.dir));
         pins.reserve(digest);
         self.dir.commit(vec![layer], Vec::new())?;
-        Ok(LayerPin {
-            digest,
-            _pins: Arc::new(pins),
-        })
+        Ok(LayerPin { digest, _pins: Arc::new(pins) })
     }
 
     /// Disk space in bytes of the layers that no image has.
@@ -126,10 +116,7 @@ impl ImageStore {
     #[must_use]
     pub fn for_platform(&self, platform: Platform) -> Self {
         let mut store = self.clone();
-        store.options = Arc::new(Options {
-            platform,
-            ..Options::clone(&self.options)
-        });
+        store.options = Arc::new(Options { platform, ..Options::clone(&self.options) });
         store
     }
 
@@ -184,10 +171,7 @@ impl ImageStore {
     /// If a name contains a digest, a layer is missing, there are too many, or the file system returns an
     /// error. The store is unchanged then.
     pub fn assemble(&self, parts: ImageParts, names: Vec<Reference>) -> Result<ImageId, Error> {
-        let names = names
-            .into_iter()
-            .map(taggable)
-            .collect::<Result<Vec<_>, _>>()?;
+        let names = names.into_iter().map(taggable).collect::<Result<Vec<_>, _>>()?;
         let layers_max = self.options.limits.layers_max;
         if parts.layers.len() > layers_max {
             return Err(Error::TooLarge {
@@ -209,10 +193,7 @@ impl ImageStore {
             variant: parts.platform.variant,
             os: parts.platform.os,
             config: parts.config,
-            rootfs: RootFs {
-                kind: "layers".to_owned(),
-                diff_ids: parts.layers,
-            },
+            rootfs: RootFs { kind: "layers".to_owned(), diff_ids: parts.layers },
             history: parts.history,
         };
         let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
@@ -273,11 +254,6 @@ fn describe(files: &Path) -> io::Result<(LayerRecord, Digest)> {
         compression: Compression::None,
         is_on_demand: true,
     };
-    let record = LayerRecord {
-        archive: Some(archive),
-        bytes,
-        entries,
-        is_opaque: false,
-    };
+    let record = LayerRecord { archive: Some(archive), bytes, entries, is_opaque: false };
     Ok((record, digest))
 }

@@ -28,11 +28,10 @@ impl ImageConfig {
     /// spaces, a value with spaces in double quotes. Variables of the image are replaced where a
     /// Dockerfile has them replaced.
     pub fn apply(&mut self, change: &str) -> Result<(), Error> {
-        self.try_apply(change)
-            .map_err(|reason| Error::InvalidChange {
-                change: oci::printable(change.as_bytes()),
-                reason,
-            })
+        self.try_apply(change).map_err(|reason| Error::InvalidChange {
+            change: oci::printable(change.as_bytes()),
+            reason,
+        })
     }
 
     fn try_apply(&mut self, change: &str) -> Result<(), String> {
@@ -60,12 +59,9 @@ impl ImageConfig {
             "ONBUILD" => {
                 let instruction = value.split_whitespace().next().unwrap_or_default();
                 let refused = ["ONBUILD", "FROM", "MAINTAINER"];
-                if refused
-                    .iter()
-                    .any(|it| it.eq_ignore_ascii_case(instruction))
-                {
+                if refused.iter().any(|it| it.eq_ignore_ascii_case(instruction)) {
                     return Err(
-                        "ONBUILD, FROM and MAINTAINER are not possible after ONBUILD".to_owned(),
+                        "ONBUILD, FROM and MAINTAINER are not possible after ONBUILD".to_owned()
                     );
                 }
                 self.on_build.push(value.to_owned());
@@ -138,9 +134,7 @@ fn healthcheck(value: &str) -> Result<Healthcheck, &'static str> {
     while let Some(option) = rest.strip_prefix("--") {
         let (option, next) = option.split_once(char::is_whitespace).ok_or(FORM)?;
         rest = next.trim_start();
-        let (name, value) = option
-            .split_once('=')
-            .ok_or("an option is `--NAME=VALUE`")?;
+        let (name, value) = option.split_once('=').ok_or("an option is `--NAME=VALUE`")?;
         let duration = || {
             let parsed = types::duration::parse(value);
             parsed.map_err(|_| "the times of a health check are durations like 10s")
@@ -181,9 +175,7 @@ fn list(value: &str) -> Result<Option<Vec<String>>, &'static str> {
 /// Parses `80`, `80/tcp` or `80/udp`, and adds the default protocol.
 fn exposed_port(text: &str) -> Result<String, &'static str> {
     let (port, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-    let port: u16 = port
-        .parse()
-        .map_err(|_| "a port is a number from 1 to 65535")?;
+    let port: u16 = port.parse().map_err(|_| "a port is a number from 1 to 65535")?;
     if port == 0 || !["tcp", "udp", "sctp"].contains(&protocol) {
         return Err("a port is `<1-65535>`, with `/tcp`, `/udp` or `/sctp`");
     }
@@ -205,9 +197,7 @@ fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
         let (name, rest) = value.split_once(char::is_whitespace).ok_or(FORM)?;
         return Ok(vec![(name, rest.trim())]);
     }
-    let pairs = words
-        .into_iter()
-        .map(|word| word.split_once('=').ok_or(FORM));
+    let pairs = words.into_iter().map(|word| word.split_once('=').ok_or(FORM));
     pairs.collect()
 }
 
@@ -303,10 +293,7 @@ mod tests {
             (&["cmd [\"new\"]", "ENTRYPOINT [\"/a\"]"], &["new"]),
             (&["USER 1"], &["old"]),
         ] {
-            let mut config = ImageConfig {
-                cmd: vec!["old".to_owned()],
-                ..ImageConfig::default()
-            };
+            let mut config = ImageConfig { cmd: vec!["old".to_owned()], ..ImageConfig::default() };
             let changes: Vec<String> = changes.iter().map(|it| (*it).to_owned()).collect();
             config.apply_all(&changes).expect("valid");
             assert_eq!(config.cmd, cmd, "{changes:?}");
@@ -336,10 +323,7 @@ mod tests {
             "HEALTHCHECK --every=5s CMD true",
         ] {
             let refused = ImageConfig::default().apply(change);
-            assert!(
-                matches!(refused, Err(Error::InvalidChange { .. })),
-                "{change}"
-            );
+            assert!(matches!(refused, Err(Error::InvalidChange { .. })), "{change}");
         }
     }
 }

@@ -44,19 +44,14 @@ impl ImageStore {
         let name = name.map(taggable).transpose()?;
         let parent = changes.parent;
         if !self.dir.state().database.images.contains_key(&parent) {
-            return Err(Error::UnknownImage {
-                name: parent.to_string(),
-            });
+            return Err(Error::UnknownImage { name: parent.to_string() });
         }
         let mut document = self.dir.document(parent)?;
         // The image can be removed in the meantime.
         let mut pins = Pins::new(self.dir.clone());
         for &layer in &document.rootfs.diff_ids {
             if !pins.contains(layer) && !pins.pin(layer) {
-                return Err(Error::LayerMissing {
-                    image: parent,
-                    layer,
-                });
+                return Err(Error::LayerMissing { image: parent, layer });
             }
         }
         let staging = Staging::new(&self.dir.tmp())?;
@@ -65,20 +60,13 @@ impl ImageStore {
         let layer = Some(layer).filter(|layer| layer.record.entries > 0);
         // The history of an image is optional, but each layer needs an entry before the new one.
         let described = document.history.iter().filter(|step| !step.empty_layer);
-        let missing = document
-            .rootfs
-            .diff_ids
-            .len()
-            .saturating_sub(described.count());
+        let missing = document.rootfs.diff_ids.len().saturating_sub(described.count());
         document.history.extend(vec![History::default(); missing]);
         let created = Some(changes.created.to_string());
         document.created.clone_from(&created);
         document.author = changes.author;
         document.config = changes.config;
-        document
-            .rootfs
-            .diff_ids
-            .extend(layer.iter().map(|it| it.digest));
+        document.rootfs.diff_ids.extend(layer.iter().map(|it| it.digest));
         document.history.push(History {
             created,
             created_by: changes.created_by,

@@ -14,10 +14,7 @@ use types::Platform;
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImageConfig {
     /// `user[:group]`, as names or numbers. Empty for root.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub user: String,
     /// Exposed ports, such as `80/tcp`.
     #[serde(
@@ -27,22 +24,13 @@ pub struct ImageConfig {
     )]
     pub exposed_ports: Vec<String>,
     /// `NAME=value`.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
     /// Program and first arguments. `cmd` adds further arguments.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub entrypoint: Vec<String>,
     /// Arguments of the entrypoint, or program and arguments if there is none.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
     #[serde(
         deserialize_with = "keys",
@@ -51,39 +39,21 @@ pub struct ImageConfig {
     )]
     pub volumes: Vec<String>,
     /// Working directory. Empty for `/`.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "BTreeMap::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Instructions for images that are built on this one.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
     /// Stop signal. Empty for SIGTERM.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "without_zeros"
-    )]
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "without_zeros")]
     pub healthcheck: Option<Healthcheck>,
     /// Program that runs commands in text form, such as those of health checks. Empty for
     /// `/bin/sh -c`.
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
 }
 
@@ -103,27 +73,18 @@ impl ImageConfig {
 pub(crate) struct ConfigDocument {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) created: Option<String>,
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub(crate) author: String,
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) architecture: String,
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub(crate) variant: String,
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) os: String,
     #[serde(deserialize_with = "null_as_default")]
     pub(crate) config: ImageConfig,
     pub(crate) rootfs: RootFs,
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub(crate) history: Vec<History>,
 }
 
@@ -143,15 +104,9 @@ pub(crate) struct RootFs {
 pub struct History {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub created_by: String,
-    #[serde(
-        deserialize_with = "null_as_default",
-        skip_serializing_if = "String::is_empty"
-    )]
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "String::is_empty")]
     pub comment: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub empty_layer: bool,
@@ -235,22 +190,14 @@ mod tests {
         assert_eq!(interval, Some(std::time::Duration::from_secs(5)));
         assert_eq!(document.created_at(), Timestamp::from_secs(1_700_000_000));
         let again = serde_json::to_string(config).expect("writable");
-        assert!(
-            again.contains(r#""ExposedPorts":{"443/tcp":{},"80/tcp":{}}"#),
-            "{again}"
-        );
-        assert_eq!(
-            serde_json::from_str::<ImageConfig>(&again).ok().as_ref(),
-            Some(config)
-        );
+        assert!(again.contains(r#""ExposedPorts":{"443/tcp":{},"80/tcp":{}}"#), "{again}");
+        assert_eq!(serde_json::from_str::<ImageConfig>(&again).ok().as_ref(), Some(config));
     }
 
     #[test]
     fn an_unreadable_date_is_no_date() {
-        let document = ConfigDocument {
-            created: Some("yesterday".to_owned()),
-            ..ConfigDocument::default()
-        };
+        let document =
+            ConfigDocument { created: Some("yesterday".to_owned()), ..ConfigDocument::default() };
         assert!(!document.created_at().is_set());
     }
 }

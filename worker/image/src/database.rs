@@ -76,17 +76,10 @@ impl Database {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(e) => return Err(Error::store("read", &path, e)),
         };
-        let damaged = |source| Error::Database {
-            path: path.clone(),
-            source,
-        };
+        let damaged = |source| Error::Database { path: path.clone(), source };
         let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
         if version > VERSION {
-            return Err(Error::DatabaseVersion {
-                path,
-                found: version,
-                known: VERSION,
-            });
+            return Err(Error::DatabaseVersion { path, found: version, known: VERSION });
         }
         let mut database: Self = serde_json::from_slice(&bytes).map_err(damaged)?;
         database.assume_repo_digests();
@@ -112,18 +105,14 @@ impl Database {
     /// Replaces the database of the store in `dir`. After an error, the old one remains.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), Error> {
         let path = dir.join(FILE);
-        let bytes = serde_json::to_vec_pretty(self).map_err(|source| Error::Database {
-            path: path.clone(),
-            source,
-        })?;
+        let bytes = serde_json::to_vec_pretty(self)
+            .map_err(|source| Error::Database { path: path.clone(), source })?;
         files::replace(&path, &bytes).map_err(|e| Error::store("replace", &path, e))
     }
 
     /// Searches for an ID, a name, or the prefix of an ID, in this order.
     pub(crate) fn find(&self, text: &str) -> Result<Found, Error> {
-        let unknown = || Error::UnknownImage {
-            name: oci::printable(text.as_bytes()),
-        };
+        let unknown = || Error::UnknownImage { name: oci::printable(text.as_bytes()) };
         let digits = text.strip_prefix("sha256:").unwrap_or(text);
         if let Some(digest) = Digest::from_hex(digits) {
             let id = ImageId(digest);
@@ -140,31 +129,19 @@ impl Database {
             }
         }
         let is_prefix = !digits.is_empty()
-            && digits
-                .bytes()
-                .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
+            && digits.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
         if !is_prefix {
             return Err(match reference {
                 Ok(_) => unknown(),
-                Err(source) => Error::InvalidName {
-                    name: oci::printable(text.as_bytes()),
-                    source,
-                },
+                Err(source) => Error::InvalidName { name: oci::printable(text.as_bytes()), source },
             });
         }
-        let matches: Vec<ImageId> = self
-            .images
-            .keys()
-            .filter(|id| id.0.hex().starts_with(digits))
-            .copied()
-            .collect();
+        let matches: Vec<ImageId> =
+            self.images.keys().filter(|id| id.0.hex().starts_with(digits)).copied().collect();
         match matches[..] {
             [] => Err(unknown()),
             [id] => Ok(Found::Id(id)),
-            [_, _, ..] => Err(Error::AmbiguousPrefix {
-                prefix: text.to_owned(),
-                matches,
-            }),
+            [_, _, ..] => Err(Error::AmbiguousPrefix { prefix: text.to_owned(), matches }),
         }
     }
 
@@ -191,9 +168,7 @@ impl Database {
 
     /// Whether an image has this manifest or index.
     pub(crate) fn has_manifest(&self, digest: Digest) -> bool {
-        self.images
-            .values()
-            .any(|image| image.digests.contains(&digest))
+        self.images.values().any(|image| image.digests.contains(&digest))
     }
 
     /// Digests of all configurations, manifests and indexes.
@@ -208,11 +183,7 @@ impl Database {
 
     /// The names of an image.
     pub(crate) fn names_of(&self, id: ImageId) -> Vec<Reference> {
-        self.names
-            .iter()
-            .filter(|(_, of)| **of == id)
-            .map(|(name, _)| name.clone())
-            .collect()
+        self.names.iter().filter(|(_, of)| **of == id).map(|(name, _)| name.clone()).collect()
     }
 
     /// Total size of the image's layers in bytes.
@@ -227,10 +198,10 @@ impl Database {
 
     /// Adds an image, or new names and digests of an existing one.
     pub(crate) fn add(&mut self, id: ImageId, record: ImageRecord, names: &[Reference]) {
-        let image = self.images.entry(id).or_insert_with(|| ImageRecord {
-            digests: Vec::new(),
-            ..record.clone()
-        });
+        let image = self
+            .images
+            .entry(id)
+            .or_insert_with(|| ImageRecord { digests: Vec::new(), ..record.clone() });
         for digest in record.digests {
             if !image.digests.contains(&digest) {
                 image.digests.push(digest);
@@ -258,11 +229,8 @@ impl Database {
 
     /// Removes and returns layers that neither an image nor `kept` uses.
     pub(crate) fn take_unreferenced(&mut self, kept: impl Fn(&Digest) -> bool) -> Vec<Digest> {
-        let needed: BTreeSet<Digest> = self
-            .images
-            .values()
-            .flat_map(|image| image.layers.iter().copied())
-            .collect();
+        let needed: BTreeSet<Digest> =
+            self.images.values().flat_map(|image| image.layers.iter().copied()).collect();
         let gone: Vec<Digest> = self
             .layers
             .keys()
@@ -345,9 +313,7 @@ mod tests {
             let database = Database::read(&dir).unwrap();
             for (name, id) in &database.names {
                 let image = &database.images[id];
-                let known = image
-                    .repo_digests()
-                    .filter(|known| known.is_same_repository(name));
+                let known = image.repo_digests().filter(|known| known.is_same_repository(name));
                 assert_eq!(known.count(), image.digests.len(), "{version}: {name}");
             }
         }
@@ -359,9 +325,6 @@ mod tests {
         let newer = format!(r#"{{"version": {}, "sizes": {{}}}}"#, VERSION + 1);
         std::fs::write(dir.path().join(FILE), &newer).unwrap();
         let opened = Database::read(dir.path());
-        assert!(
-            matches!(opened, Err(Error::DatabaseVersion { .. })),
-            "{opened:?}"
-        );
+        assert!(matches!(opened, Err(Error::DatabaseVersion { .. })), "{opened:?}");
     }
 }

@@ -215,10 +215,7 @@ pub enum Error {
     },
     /// Several IDs start with this prefix.
     #[error("the ID `{prefix}` is ambiguous: it matches {} images", matches.len())]
-    AmbiguousPrefix {
-        prefix: String,
-        matches: Vec<ImageId>,
-    },
+    AmbiguousPrefix { prefix: String, matches: Vec<ImageId> },
     /// An image that is removed by ID has several names.
     #[error("the image {id} has several names ({names}): remove them one by one, or use --force")]
     SeveralNames {
@@ -247,10 +244,7 @@ pub enum Error {
 impl Error {
     /// Whether the image exists, but not for this platform.
     pub fn is_other_platform(&self) -> bool {
-        matches!(
-            self,
-            Self::Manifest(oci::manifest::Error::NoMatchingPlatform { .. })
-        )
+        matches!(self, Self::Manifest(oci::manifest::Error::NoMatchingPlatform { .. }))
     }
 
     /// Creates the error of a failed file operation. `doing` is a verb.
@@ -258,16 +252,10 @@ impl Error {
         let source = source.into();
         let path = path.to_owned();
         match source.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace {
-                doing,
-                path,
-                source,
-            },
-            _other => Self::Store {
-                doing,
-                path,
-                source,
-            },
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                Self::NoSpace { doing, path, source }
+            }
+            _other => Self::Store { doing, path, source },
         }
     }
 
@@ -278,10 +266,7 @@ impl Error {
             return Self::Truncated { what };
         }
         match source.kind() {
-            io::ErrorKind::FileTooLarge => Self::TooLarge {
-                what,
-                limit: source.to_string(),
-            },
+            io::ErrorKind::FileTooLarge => Self::TooLarge { what, limit: source.to_string() },
             io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
                 Self::Damaged { what, source }
             }
@@ -299,20 +284,8 @@ impl From<archive::Error> for Error {
             Archive::NotTar { what } => Self::NotTar { what },
             Archive::BadHeader { what, reason } => Self::BadHeader { what, reason },
             Archive::TooLarge { what, limit } => Self::TooLarge { what, limit },
-            Archive::BadEntry {
-                what,
-                entry,
-                reason,
-            } => Self::BadEntry {
-                what,
-                entry,
-                reason,
-            },
-            Archive::File {
-                doing,
-                path,
-                source,
-            } => Self::store(doing, &path, source),
+            Archive::BadEntry { what, entry, reason } => Self::BadEntry { what, entry, reason },
+            Archive::File { doing, path, source } => Self::store(doing, &path, source),
         }
     }
 }

@@ -52,9 +52,7 @@ pub(crate) fn content(
     for entry in spool.json::<Vec<Entry>>(list, LIST)? {
         match image(&entry, spool, options) {
             Ok(archived) => {
-                content
-                    .signatures
-                    .push((archived.image.id, entry.signatures));
+                content.signatures.push((archived.image.id, entry.signatures));
                 content.images.push(archived);
             }
             Err(error) if error.is_other_platform() => progress(Progress::Skipped {

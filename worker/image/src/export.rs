@@ -47,25 +47,18 @@ impl ImageStore {
                 .database
                 .images
                 .get(&id)
-                .ok_or_else(|| Error::UnknownImage {
-                    name: name_or_id.to_owned(),
-                })?;
+                .ok_or_else(|| Error::UnknownImage { name: name_or_id.to_owned() })?;
             let mut layers = vec![];
             for &layer in &image.layers {
                 let record = state.database.layers.get(&layer).copied();
-                layers.push((
-                    layer,
-                    record.ok_or(Error::LayerMissing { image: id, layer })?,
-                ));
+                layers.push((layer, record.ok_or(Error::LayerMissing { image: id, layer })?));
             }
             (layers, image.digests.clone())
         };
         let config_bytes = self.dir.read_blob(id.0)?.len() as u64;
         let mut archives = vec![];
         for &(layer, record) in &layers {
-            let archive = record
-                .archive
-                .ok_or(Error::LayerMissing { image: id, layer })?;
+            let archive = record.archive.ok_or(Error::LayerMissing { image: id, layer })?;
             archives.push((archive.descriptor(), self.dir.archive(layer, &archive)?));
         }
         let is_same = |manifest: &Manifest| {
@@ -74,10 +67,7 @@ impl ImageStore {
         };
         let mut original = None;
         // The first versions did not store manifests.
-        for digest in digests
-            .into_iter()
-            .filter(|it| self.dir.blob(*it).is_file())
-        {
+        for digest in digests.into_iter().filter(|it| self.dir.blob(*it).is_file()) {
             let bytes = self.dir.read_blob(digest)?;
             if let Document::Manifest(manifest) = Document::parse(&bytes, "", "the manifest")?
                 && is_same(&manifest)
@@ -105,11 +95,7 @@ impl ImageStore {
         let mut blobs = archives;
         let config = self.dir.blob(manifest.config.digest);
         blobs.push((manifest.config, config));
-        Ok(Upload {
-            media_type,
-            manifest: bytes,
-            blobs,
-        })
+        Ok(Upload { media_type, manifest: bytes, blobs })
     }
 
     /// Writes images to a `docker save` archive, which is also an OCI layout. As in Docker, an image
@@ -130,10 +116,7 @@ impl ImageStore {
     /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their names,
     /// and with their signatures. They have no tags there.
     pub fn save_exact(&self, pinned: &[Reference], writer: impl Write) -> Result<(), Error> {
-        let mut archive = Archive {
-            tar: tar::Builder::new(writer),
-            written: BTreeSet::new(),
-        };
+        let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
         let mut entries = Vec::new();
         for name in pinned {
             let digest: Digest = name.digest().unwrap_or_default().parse()?;
@@ -144,10 +127,7 @@ impl ImageStore {
                 archive.file(descriptor.digest, path)?;
             }
             let documents = self.stored_documents(digest)?;
-            let manifests = documents
-                .manifests
-                .iter()
-                .map(|bytes| archive.document(bytes));
+            let manifests = documents.manifests.iter().map(|bytes| archive.document(bytes));
             let manifests: Vec<Digest> = manifests.collect::<Result<_, _>>()?;
             entries.push(Entry {
                 name: RepoDigest(name.clone()),
@@ -168,10 +148,7 @@ impl ImageStore {
         has_all_names: bool,
         writer: impl Write,
     ) -> Result<(), Error> {
-        let mut archive = Archive {
-            tar: tar::Builder::new(writer),
-            written: BTreeSet::new(),
-        };
+        let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
         let (mut index, mut saved) = (Vec::new(), Vec::new());
         for key in names_or_ids {
             let upload = self.upload(key)?;
@@ -234,11 +211,7 @@ impl ImageStore {
         let state = self.dir.state();
         let mut layers = document.rootfs.diff_ids.iter();
         let entries = document.history.into_iter().map(|step| {
-            let layer = if step.empty_layer {
-                None
-            } else {
-                layers.next()
-            };
+            let layer = if step.empty_layer { None } else { layers.next() };
             let record = layer.and_then(|layer| state.database.layers.get(layer));
             HistoryEntry {
                 created: step.created_at(),

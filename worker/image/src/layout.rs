@@ -230,9 +230,7 @@ impl Layout<'_> {
             return Err(other_platform(self.options, &descriptor.platform()));
         }
         let what = format!("the manifest {digest}");
-        let bytes = self
-            .spool
-            .read(self.blob(descriptor, "the manifest")?, &what)?;
+        let bytes = self.spool.read(self.blob(descriptor, "the manifest")?, &what)?;
         let mut image = match Document::parse(&bytes, &descriptor.media_type, &what)? {
             Document::Manifest(manifest) => self.image_of_manifest(&manifest, &what)?,
             Document::Index(_) if depth == INDEX_DEPTH_MAX => {
@@ -319,9 +317,8 @@ fn saved_image(
     let missing = |what: &str, path: &str| Error::Missing {
         what: format!("{what} {}", printable(path.as_bytes())),
     };
-    let blob = spool
-        .by_path(&saved.config)
-        .ok_or_else(|| missing("the configuration", &saved.config))?;
+    let blob =
+        spool.by_path(&saved.config).ok_or_else(|| missing("the configuration", &saved.config))?;
     if let Some(expected) = digest_in_name(&saved.config)
         && expected != blob.digest
     {
@@ -337,9 +334,7 @@ fn saved_image(
     check_layer_count(blob.digest, diff_ids.len(), saved.layers.len(), options)?;
     let mut layers = Vec::new();
     for (path, &diff_id) in saved.layers.iter().zip(diff_ids) {
-        let blob = spool
-            .by_path(path)
-            .ok_or_else(|| missing("the layer", path))?;
+        let blob = spool.by_path(path).ok_or_else(|| missing("the layer", path))?;
         let blob = blob.clone();
         layers.push(ArchivedLayer { diff_id, blob });
     }
@@ -415,10 +410,9 @@ fn add_name(image: &mut NewImage, name: &str) -> Result<(), Error> {
     if name == "<none>:<none>" {
         return Ok(());
     }
-    let reference: Reference = name.parse().map_err(|source| Error::InvalidName {
-        name: printable(name.as_bytes()),
-        source,
-    })?;
+    let reference: Reference = name
+        .parse()
+        .map_err(|source| Error::InvalidName { name: printable(name.as_bytes()), source })?;
     // Digests are stored with the image; only tags are names.
     let named = reference.tag().is_some() || reference.digest().is_none();
     let reference = reference.without_digest().with_default_tag();

@@ -29,10 +29,7 @@ pub struct Limits {
 
 impl Default for Options {
     fn default() -> Self {
-        Self {
-            platform: Platform::current(),
-            limits: Limits::default(),
-        }
+        Self { platform: Platform::current(), limits: Limits::default() }
     }
 }
 

@@ -13,10 +13,7 @@ pub(crate) fn pack(
     is_opaque: bool,
     out: impl Write,
 ) -> io::Result<(Digest, u64, Packed)> {
-    let mut writer = HashingWriter {
-        out,
-        hasher: Hasher::default(),
-    };
+    let mut writer = HashingWriter { out, hasher: Hasher::default() };
     let files = Node::at(rustix::fs::CWD, files)?;
     let packer = Packer::new(&mut writer, Descriptors::open()?, Ids::default());
     let packed = packer.layer(&files, is_opaque)?;

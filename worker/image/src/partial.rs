@@ -26,10 +26,7 @@ struct PartialRecord {
 
 /// Moves a verified layer to `dir`. If it is there already, the new one stays in the staging area.
 pub(crate) fn keep(dir: &Path, layer: &StagedLayer) -> Result<(), Error> {
-    let record = PartialRecord {
-        boot_id: boot_id(),
-        layer: layer.record,
-    };
+    let record = PartialRecord { boot_id: boot_id(), layer: layer.record };
     let json = serde_json::to_vec(&record).expect("texts and numbers become JSON");
     let path = layer.path.join(RECORD);
     std::fs::write(&path, json).map_err(|e| Error::store("write", &path, e))?;
@@ -44,11 +41,7 @@ pub(crate) fn keep(dir: &Path, layer: &StagedLayer) -> Result<(), Error> {
 pub(crate) fn find(dir: &Path, digest: Digest) -> Option<StagedLayer> {
     let path = dir.join(digest.hex());
     let record = read(&path)?;
-    Some(StagedLayer {
-        digest,
-        path,
-        record: record.layer,
-    })
+    Some(StagedLayer { digest, path, record: record.layer })
 }
 
 /// Removes layers that are old or possibly incomplete.

@@ -60,10 +60,8 @@ impl ImageStore {
         image.manifests.clone_from(&documents.manifests);
         image.pulled_as = name.cloned();
         let name = name.filter(|name| name.tag().is_some() || name.digest().is_none());
-        image.names = name
-            .map(|name| name.clone().without_digest().with_default_tag())
-            .into_iter()
-            .collect();
+        image.names =
+            name.map(|name| name.clone().without_digest().with_default_tag()).into_iter().collect();
         let documents = Arc::new(documents);
         self.dir.receiving.start_image(&documents);
         Ok(Pull {
@@ -126,10 +124,7 @@ impl ImageStore {
         }
         self.dir.receiving.open(diff_id, timeout, || {
             let layer = self.dir.state().database.layer_of_archive(diff_id);
-            for dir in [
-                self.dir.layer(layer),
-                self.dir.partial().join(diff_id.hex()),
-            ] {
+            for dir in [self.dir.layer(layer), self.dir.partial().join(diff_id.hex())] {
                 let path = dir.join(ARCHIVE);
                 match File::open(&path) {
                     Ok(file) => return Ok(Some(file)),
@@ -170,10 +165,7 @@ impl Pull {
                 || pins.pin(diff_id)
                 || partial::find(&self.store.dir.partial(), diff_id).is_some();
             if !is_here && missing.iter().all(|other| other.diff_id != diff_id) {
-                missing.push(MissingLayer {
-                    diff_id,
-                    descriptor: descriptor.clone(),
-                });
+                missing.push(MissingLayer { diff_id, descriptor: descriptor.clone() });
             }
         }
         missing
@@ -222,16 +214,11 @@ impl Pull {
         for &layer in self.image.diff_ids() {
             if !pins.contains(layer) && !pins.pin(layer) {
                 let found = partial::find(&self.store.dir.partial(), layer);
-                staged.insert(
-                    layer,
-                    found.ok_or(Error::LayerMissing { image: id, layer })?,
-                );
+                staged.insert(layer, found.ok_or(Error::LayerMissing { image: id, layer })?);
             }
         }
         drop(pins);
-        self.store
-            .dir
-            .commit(staged.into_values().collect(), vec![self.image.clone()])?;
+        self.store.dir.commit(staged.into_values().collect(), vec![self.image.clone()])?;
         Ok(id)
     }
 

@@ -12,10 +12,7 @@ pub(crate) struct HashingReader<R> {
 
 impl<R> HashingReader<R> {
     pub(crate) fn new(inner: R) -> Self {
-        Self {
-            inner,
-            hasher: Hasher::default(),
-        }
+        Self { inner, hasher: Hasher::default() }
     }
 
     /// Digest of the data read so far.
@@ -41,11 +38,7 @@ pub(crate) struct LimitedReader<R> {
 
 impl<R> LimitedReader<R> {
     pub(crate) fn new(inner: R, bytes_max: u64) -> Self {
-        Self {
-            inner,
-            left: bytes_max,
-            bytes_max,
-        }
+        Self { inner, left: bytes_max, bytes_max }
     }
 }
 

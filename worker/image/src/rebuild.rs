@@ -106,12 +106,7 @@ impl ImageStore {
             let (digest, bytes, _) = pack(&dir.join(FILES), is_opaque, &file)?;
             file.sync_all()?;
             std::fs::rename(&unfinished, &path)?;
-            Ok(ArchiveRecord {
-                digest,
-                bytes,
-                compression: Compression::None,
-                is_on_demand: false,
-            })
+            Ok(ArchiveRecord { digest, bytes, compression: Compression::None, is_on_demand: false })
         };
         create().map_err(|e| Error::store("create", &path, e))
     }

@@ -95,9 +95,7 @@ impl Receiving {
     pub(crate) fn end(&self, layer: Digest, is_complete: bool) {
         let ended = lock(&self.state).layers.remove(&layer);
         if let Some(arriving) = ended {
-            lock(&arriving.progress)
-                .is_complete
-                .get_or_insert(is_complete);
+            lock(&arriving.progress).is_complete.get_or_insert(is_complete);
             arriving.changed.notify_all();
         }
         self.changed.notify_all();
@@ -113,11 +111,7 @@ impl Receiving {
     ) -> Result<Option<LayerReader>, Error> {
         self.wait(timeout, |state| {
             // Layers are stored before they leave the list, so one of both has it.
-            let reader = |file, arriving| LayerReader {
-                file,
-                position: 0,
-                arriving,
-            };
+            let reader = |file, arriving| LayerReader { file, position: 0, arriving };
             // A complete layer is moved before it leaves the list.
             if let Some(arriving) = state.layers.get(&layer)
                 && let Ok(file) = File::open(&arriving.path)
@@ -144,11 +138,8 @@ impl Receiving {
             if left.is_zero() {
                 return Ok(None);
             }
-            state = self
-                .changed
-                .wait_timeout(state, left)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
+            state =
+                self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 }
@@ -222,14 +213,10 @@ impl Arriving {
             .wait_timeout_while(lock(&self.progress), timeout, is_waiting)
             .unwrap_or_else(PoisonError::into_inner);
         match *progress {
-            Arrived {
-                is_complete: Some(true),
-                ..
-            } => Ok(Some(u64::MAX)),
-            Arrived {
-                is_complete: Some(false),
-                ..
-            } => Err(io::Error::other("the layer could not be received")),
+            Arrived { is_complete: Some(true), .. } => Ok(Some(u64::MAX)),
+            Arrived { is_complete: Some(false), .. } => {
+                Err(io::Error::other("the layer could not be received"))
+            }
             Arrived { bytes, .. } => Ok((bytes > position).then_some(bytes)),
         }
     }
@@ -247,13 +234,7 @@ pub(crate) struct Recorder<R> {
 
 impl<R: Read> Recorder<R> {
     pub(crate) fn new(inner: R, file: File, arriving: Option<Arc<Arriving>>) -> Self {
-        Self {
-            inner,
-            file,
-            hasher: Hasher::default(),
-            arriving,
-            failed: None,
-        }
+        Self { inner, file, hasher: Hasher::default(), arriving, failed: None }
     }
 
     /// Reads the rest. Returns digest and size of the file.

@@ -43,10 +43,7 @@ impl ImageRecord {
     /// Notes that the repository of `name` has the image with this manifest or index.
     pub(crate) fn add_repo_digest(&mut self, name: &Reference, digest: Digest) {
         let known = self.repo_digests.get_or_insert_default();
-        let new = name
-            .clone()
-            .with_digest(&digest.to_string())
-            .map(RepoDigest);
+        let new = name.clone().with_digest(&digest.to_string()).map(RepoDigest);
         let new = new.ok().filter(|new| !known.contains(new));
         known.extend(new);
     }

@@ -49,9 +49,7 @@ impl ImageStore {
     pub fn add_signature(&self, id: &ImageId, signature: Signature) -> Result<(), Error> {
         let mut state = self.dir.state();
         let mut database = state.database.clone();
-        let unknown = || Error::UnknownImage {
-            name: id.to_string(),
-        };
+        let unknown = || Error::UnknownImage { name: id.to_string() };
         let signatures = &mut database.images.get_mut(id).ok_or_else(unknown)?.signatures;
         if signatures.contains(&signature) {
             return Ok(());

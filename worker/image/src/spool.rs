@@ -87,10 +87,7 @@ impl Spool {
         }
         receiver.tar.require_end_marker()?;
         receiver.tar.drain()?;
-        Ok(Self {
-            items,
-            document_bytes_max: limits.document_bytes_max,
-        })
+        Ok(Self { items, document_bytes_max: limits.document_bytes_max })
     }
 
     /// Finds a file by path and follows links.
@@ -108,9 +105,9 @@ impl Spool {
     /// Finds a blob of an OCI layout by digest and verifies it.
     pub(crate) fn by_digest(&self, digest: Digest, what: &str) -> Result<&Blob, Error> {
         let path = format!("blobs/sha256/{}", digest.hex());
-        let blob = self.by_path(&path).ok_or_else(|| Error::Missing {
-            what: format!("{what} {digest}"),
-        })?;
+        let blob = self
+            .by_path(&path)
+            .ok_or_else(|| Error::Missing { what: format!("{what} {digest}") })?;
         if blob.digest != digest {
             return Err(Error::DigestMismatch {
                 what: what.to_owned(),
@@ -139,10 +136,7 @@ impl Spool {
 
 /// Parses a JSON document.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Error> {
-    serde_json::from_slice(bytes).map_err(|source| Error::BadJson {
-        what: what.to_owned(),
-        source,
-    })
+    serde_json::from_slice(bytes).map_err(|source| Error::BadJson { what: what.to_owned(), source })
 }
 
 /// Writes the current entry of an archive to a file.
@@ -167,8 +161,7 @@ impl<R: Read> Receiver<'_, R> {
                 break;
             }
             hasher.update(&self.buffer[..n]);
-            file.write_all(&self.buffer[..n])
-                .map_err(|e| Error::store("write", &path, e))?;
+            file.write_all(&self.buffer[..n]).map_err(|e| Error::store("write", &path, e))?;
             let before = self.bytes / REPORT_EVERY_BYTES;
             self.bytes += n as u64;
             if self.bytes / REPORT_EVERY_BYTES > before {
@@ -176,11 +169,7 @@ impl<R: Read> Receiver<'_, R> {
             }
         }
         let (digest, bytes) = hasher.finish();
-        Ok(Blob {
-            file: path,
-            digest,
-            bytes,
-        })
+        Ok(Blob { file: path, digest, bytes })
     }
 }
 
@@ -200,11 +189,7 @@ fn key(path: &[u8], target: &[u8]) -> Result<Vec<u8>, Error> {
         for part in target.split(|&byte| byte == b'/') {
             match part {
                 b"" | b"." => {}
-                b".." => drop(
-                    parts
-                        .pop()
-                        .ok_or_else(|| escapes("links out of the archive"))?,
-                ),
+                b".." => drop(parts.pop().ok_or_else(|| escapes("links out of the archive"))?),
                 name => parts.push(name),
             }
         }

@@ -59,9 +59,7 @@ impl Staging {
             .prefix("work-")
             .tempdir_in(tmp)
             .map_err(|e| Error::store("create a directory in", tmp, e))?;
-        let staging = Self {
-            dir: RemoveOnDrop::new(dir.keep()),
-        };
+        let staging = Self { dir: RemoveOnDrop::new(dir.keep()) };
         for part in [staging.spool(), staging.trash()] {
             create_directory(&part)?;
         }
@@ -174,9 +172,7 @@ impl Staging {
         let (contents, archive) =
             self.record(input, what, &path, limits, &|_| None, &mut report)?;
         if !contents.is_complete {
-            return Err(Error::Truncated {
-                what: what.to_owned(),
-            });
+            return Err(Error::Truncated { what: what.to_owned() });
         }
         Ok(contents.staged(path, archive))
     }
@@ -210,12 +206,7 @@ impl Staging {
         let unpacked = self.unpack(&mut recorder, what, path, limits, progress);
         let recorded = unpacked.and_then(|contents| {
             let (digest, bytes) = recorder.finish().map_err(|e| Error::read(what, e))?;
-            let archive = ArchiveRecord {
-                digest,
-                bytes,
-                compression,
-                is_on_demand: false,
-            };
+            let archive = ArchiveRecord { digest, bytes, compression, is_on_demand: false };
             Ok((contents, archive))
         });
         match recorder.take_error() {
@@ -240,11 +231,7 @@ impl Staging {
         let files = unpack(&mut tar, &path.join(FILES), &trash, what, limits, progress)?;
         let is_complete = tar.require_end_marker().is_ok();
         tar.drain()?;
-        Ok(Contents {
-            digest: tar.into_inner().digest(),
-            files,
-            is_complete,
-        })
+        Ok(Contents { digest: tar.into_inner().digest(), files, is_complete })
     }
 }
 
@@ -281,11 +268,7 @@ fn check_archive(
     what: String,
 ) -> Result<(), Error> {
     if archive.bytes != expected.size {
-        return Err(Error::SizeMismatch {
-            what,
-            expected: expected.size,
-            got: archive.bytes,
-        });
+        return Err(Error::SizeMismatch { what, expected: expected.size, got: archive.bytes });
     }
     if archive.digest != expected.digest {
         return Err(Error::DigestMismatch {

@@ -87,13 +87,7 @@ impl ImageStore {
         // These labels mark the events of tasks, which more users may read.
         attributes.retain(|label, _| !label.starts_with("com.docker.swarm."));
         let event = Event::local(Timestamp::now(), EventKind::Image, action, id);
-        self.events.report(
-            Event {
-                attributes,
-                ..event
-            }
-            .with("name", name),
-        );
+        self.events.report(Event { attributes, ..event }.with("name", name));
     }
 
     /// Reports a removal. `before` contains the names that the images had.
@@ -146,10 +140,8 @@ impl ImageStore {
         }
         let loaded = loaded(&self.dir.state().database, names);
         for image in &loaded {
-            let name = image
-                .names
-                .first()
-                .map_or_else(|| image.id.to_string(), ToString::to_string);
+            let name =
+                image.names.first().map_or_else(|| image.id.to_string(), ToString::to_string);
             self.report("load", image.id, name);
         }
         Ok(loaded)
@@ -240,10 +232,7 @@ impl ImageStore {
             variant: document.variant,
             os: document.os,
             size_bytes,
-            layers: LayerDigests {
-                kind: "layers".to_owned(),
-                layers,
-            },
+            layers: LayerDigests { kind: "layers".to_owned(), layers },
         })
     }
 
@@ -273,21 +262,13 @@ impl ImageStore {
 
     /// Finds an image by name (`web`, `web:1`, `web@sha256:…`), ID or prefix of an ID.
     pub fn resolve(&self, name_or_id: &str) -> Result<ImageId, Error> {
-        self.dir
-            .state()
-            .database
-            .find(name_or_id)
-            .map(|found| found.id())
+        self.dir.state().database.find(name_or_id).map(|found| found.id())
     }
 
     /// Finds an image by reference. With a digest, the name under which the image was loaded does
     /// not matter.
     pub fn find(&self, reference: &Reference) -> Option<ImageId> {
-        self.dir
-            .state()
-            .database
-            .find_reference(reference)
-            .map(|found| found.id())
+        self.dir.state().database.find_reference(reference).map(|found| found.id())
     }
 
     /// The directories for overlayfs, starting with the top layer. There is at least one.
@@ -301,9 +282,7 @@ impl ImageStore {
     pub fn layers(&self, id: &ImageId) -> Result<Vec<PathBuf>, Error> {
         let state = self.dir.state();
         let image = state.database.images.get(id);
-        let image = image.ok_or_else(|| Error::UnknownImage {
-            name: id.to_string(),
-        })?;
+        let image = image.ok_or_else(|| Error::UnknownImage { name: id.to_string() })?;
         let mut directories = Vec::new();
         for &layer in image.layers.iter().rev() {
             let path = self.dir.layer(layer).join(FILES);
@@ -327,9 +306,7 @@ impl ImageStore {
     /// The defaults of the image's containers.
     pub fn config(&self, id: &ImageId) -> Result<ImageConfig, Error> {
         if !self.dir.state().database.images.contains_key(id) {
-            return Err(Error::UnknownImage {
-                name: id.to_string(),
-            });
+            return Err(Error::UnknownImage { name: id.to_string() });
         }
         Ok(self.dir.document(*id)?.config)
     }
@@ -416,9 +393,7 @@ impl ImageStore {
             let layers = database.images.get(id).map(|image| &image.layers);
             layers.into_iter().flatten().any(|layer| {
                 let record = database.layers.get(layer);
-                record
-                    .and_then(|record| record.archive)
-                    .is_some_and(|it| it.digest == archive)
+                record.and_then(|record| record.archive).is_some_and(|it| it.digest == archive)
             })
         };
         let names = database.names.iter().filter(|(_, id)| has_layer(id));
@@ -534,10 +509,7 @@ fn imported(layer: &StagedLayer, changes: ImportChanges, options: &Options) -> C
         variant: options.platform.variant.clone(),
         os: options.platform.os.clone(),
         config: changes.config,
-        rootfs: RootFs {
-            kind: "layers".to_owned(),
-            diff_ids: vec![layer.digest],
-        },
+        rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![layer.digest] },
         history: vec![History {
             created,
             created_by: String::new(),

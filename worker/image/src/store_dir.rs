@@ -59,11 +59,7 @@ impl StoreDir {
         }
         let store = Self {
             dir: dir.to_owned(),
-            state: Mutex::new(StoreState {
-                database,
-                pins: HashMap::new(),
-                commits: 0,
-            }),
+            state: Mutex::new(StoreState { database, pins: HashMap::new(), commits: 0 }),
             receiving: Receiving::default(),
             changed: watch::Sender::default(),
             _lock: lock,
@@ -193,9 +189,8 @@ impl StoreDir {
             std::fs::rename(&layer.path, &path).map_err(|e| Error::store("create", &path, e))?;
             placed.push(path);
         }
-        for document in images
-            .iter()
-            .flat_map(|image| image.manifests.iter().chain([&image.config]))
+        for document in
+            images.iter().flat_map(|image| image.manifests.iter().chain([&image.config]))
         {
             let path = self.blob(Digest::of(document));
             if !path.is_file() {
@@ -236,10 +231,7 @@ impl StoreDir {
     ) -> Option<RemoveOnDrop> {
         let mut paths = paths.filter(|path| path.exists()).peekable();
         paths.peek()?;
-        let trash = match tempfile::Builder::new()
-            .prefix("gone-")
-            .tempdir_in(self.tmp())
-        {
+        let trash = match tempfile::Builder::new().prefix("gone-").tempdir_in(self.tmp()) {
             Ok(trash) => RemoveOnDrop::new(trash.keep()),
             Err(error) => {
                 tracing::warn!(%error, "failed to delete layers, retrying at next start");
@@ -314,10 +306,7 @@ pub(crate) struct Pins {
 
 impl Pins {
     pub(crate) fn new(dir: Arc<StoreDir>) -> Self {
-        Self {
-            dir,
-            layers: Vec::new(),
-        }
+        Self { dir, layers: Vec::new() }
     }
 
     pub(crate) fn contains(&self, layer: Digest) -> bool {
@@ -376,15 +365,11 @@ fn claim(dir: &Path) -> Result<File, Error> {
     let is_store = path.symlink_metadata().is_ok_and(|lock| lock.is_file());
     let mut entries = std::fs::read_dir(dir).map_err(|e| Error::store("read", dir, e))?;
     if !is_store && entries.next().is_some() {
-        return Err(Error::NotAStore {
-            dir: dir.to_owned(),
-        });
+        return Err(Error::NotAStore { dir: dir.to_owned() });
     }
     let file = files::lock(&path)
         .map_err(|e| Error::store("lock", &path, e))?
-        .ok_or_else(|| Error::Locked {
-            dir: dir.to_owned(),
-        })?;
+        .ok_or_else(|| Error::Locked { dir: dir.to_owned() })?;
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
         .map_err(|e| Error::store("set the mode of", dir, e))?;
     Ok(file)

@@ -65,10 +65,7 @@ pub(crate) fn unpack<R: Read>(
     // An error of the writer belongs to an earlier entry than one of the reader.
     let writer = written.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     let unpacked = read?;
-    Ok(Unpacked {
-        is_opaque: writer.finish()?,
-        ..unpacked
-    })
+    Ok(Unpacked { is_opaque: writer.finish()?, ..unpacked })
 }
 
 /// Reads the archive and sends it to the writer.
@@ -82,13 +79,7 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn new(sender: SyncSender<Vec<Step>>, progress: &'a mut dyn FnMut(u64)) -> Self {
-        Self {
-            sender,
-            batch: Vec::new(),
-            batch_bytes: 0,
-            unpacked: Unpacked::default(),
-            progress,
-        }
+        Self { sender, batch: Vec::new(), batch_bytes: 0, unpacked: Unpacked::default(), progress }
     }
 
     /// Returns early if the writer has failed.
@@ -148,10 +139,7 @@ impl Step {
     fn bytes(&self) -> usize {
         match self {
             Self::Entry(entry) => {
-                let attributes = entry
-                    .xattrs
-                    .iter()
-                    .map(|(name, value)| name.len() + value.len());
+                let attributes = entry.xattrs.iter().map(|(name, value)| name.len() + value.len());
                 size_of::<Entry>() + entry.path.len() + attributes.sum::<usize>()
             }
             Self::Content(content) => content.len(),

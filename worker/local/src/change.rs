@@ -72,9 +72,7 @@ impl LocalContainers {
         entry.insist(begin).await?;
         step();
         // A start that has begun ends now.
-        entry
-            .until(|container| container.status.activity != Activity::Starting)
-            .await;
+        entry.until(|container| container.status.activity != Activity::Starting).await;
         let container = entry.get();
         let Some(found) = self.running_container(&container).await? else {
             if was_restarting {
@@ -83,9 +81,7 @@ impl LocalContainers {
             return Ok(was_restarting);
         };
         let signal = options.signal.unwrap_or_else(|| container.stop_signal());
-        let grace = options
-            .grace
-            .unwrap_or_else(|| container.spec.task.container.stop_grace());
+        let grace = options.grace.unwrap_or_else(|| container.spec.task.container.stop_grace());
         if container.status.is_paused {
             thaw(entry, &found).await?;
         }
@@ -167,9 +163,7 @@ impl LocalContainers {
             if let Some(found) = found {
                 found.pause(is_paused).await?;
             }
-            entry
-                .note(|container| container.status.is_paused = is_paused)
-                .await;
+            entry.note(|container| container.status.is_paused = is_paused).await;
             this.report(&container, if is_paused { "pause" } else { "unpause" });
             entry.confirm().await
         };
@@ -266,8 +260,6 @@ async fn thaw(entry: &Entry, container: &Container) -> Result<(), Error> {
         Ok(()) | Err(runtime::Error::Ended(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    entry
-        .note(|container| container.status.is_paused = false)
-        .await;
+    entry.note(|container| container.status.is_paused = false).await;
     Ok(())
 }

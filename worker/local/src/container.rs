@@ -234,10 +234,7 @@ impl LocalContainer {
 
     /// The error for a request that its state does not permit.
     pub(crate) fn conflict(&self, problem: &'static str) -> Error {
-        Error::Conflict {
-            name: self.name.clone(),
-            problem,
-        }
+        Error::Conflict { name: self.name.clone(), problem }
     }
 
     /// The signal that stops it.
@@ -258,10 +255,7 @@ impl LocalContainer {
         }
         Task {
             id: self.id,
-            meta: Meta {
-                created_at: Timestamp(self.created_at),
-                ..Meta::default()
-            },
+            meta: Meta { created_at: Timestamp(self.created_at), ..Meta::default() },
             service_id: ServiceId::MIN,
             service_name: self.name.clone(),
             service_labels: types::Labels::new(),

@@ -100,10 +100,7 @@ impl LocalContainers {
 
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
         // No code panics while it holds the lock, and each change is complete before a call that could.
-        self.shared
-            .index
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Path of the file of a container.
@@ -118,18 +115,11 @@ impl LocalContainers {
     /// Finds a container by its complete ID, its name, or the start of its ID, in this order.
     pub(crate) fn entry(&self, key: &str) -> Result<Arc<Entry>, Error> {
         let index = self.index();
-        if let Some(entry) = key
-            .parse::<TaskId>()
-            .ok()
-            .and_then(|id| index.entries.get(&id))
-        {
+        if let Some(entry) = key.parse::<TaskId>().ok().and_then(|id| index.entries.get(&id)) {
             return Ok(Arc::clone(entry));
         }
-        let ids: Vec<(TaskId, String)> = index
-            .entries
-            .keys()
-            .map(|id| (*id, container_id(*id)))
-            .collect();
+        let ids: Vec<(TaskId, String)> =
+            index.entries.keys().map(|id| (*id, container_id(*id))).collect();
         let is_id = |(id, long): &&(TaskId, String)| id.as_str() == key || long == key;
         let name = key.strip_prefix('/').unwrap_or(key);
         let found = ids.iter().find(is_id).map(|(id, _)| *id);
@@ -140,9 +130,7 @@ impl LocalContainers {
         // Users only see Docker's ID, so that a mistyped name must not match the start of the other one.
         let is_start = |long: &String| !key.is_empty() && long.starts_with(key);
         let matches = ids.iter().filter(|(_, long)| is_start(long));
-        let found: Vec<&Arc<Entry>> = matches
-            .filter_map(|(id, _)| index.entries.get(id))
-            .collect();
+        let found: Vec<&Arc<Entry>> = matches.filter_map(|(id, _)| index.entries.get(id)).collect();
         if found.is_empty() {
             return Err(Error::Unknown(key.to_owned()));
         }
@@ -155,10 +143,7 @@ impl LocalContainers {
             _ => {
                 let names = found.iter().map(|entry| entry.get().name.clone());
                 let names: Vec<String> = names.chain(tasks).take(CANDIDATES_MAX).collect();
-                Err(Error::Ambiguous {
-                    key: key.to_owned(),
-                    candidates: names.join(", "),
-                })
+                Err(Error::Ambiguous { key: key.to_owned(), candidates: names.join(", ") })
             }
         }
     }
@@ -212,9 +197,7 @@ pub(crate) fn register(
     executor: &ContainerExecutor,
     container: &LocalContainer,
 ) -> Result<(), Error> {
-    executor
-        .networks()
-        .set_container(container.id, container.networks()?);
+    executor.networks().set_container(container.id, container.networks()?);
     let has_run = container.status.started_at > 0;
     executor.restore_local(&container.task(), container.image, has_run);
     Ok(())

@@ -44,8 +44,7 @@ impl LocalContainers {
             name => Some(names::parse(name)?),
         };
         let this = self.clone();
-        self.complete(async move { this.make(name, spec).await })
-            .await
+        self.complete(async move { this.make(name, spec).await }).await
     }
 
     async fn make(&self, name: Option<String>, mut spec: LocalSpec) -> Result<Created, Error> {
@@ -61,11 +60,7 @@ impl LocalContainers {
             Ok::<_, Error>((image, config))
         });
         let (image, config) = found.await?;
-        let verified = self
-            .shared
-            .executor
-            .verify_local(&spec.task.container, image)
-            .await;
+        let verified = self.shared.executor.verify_local(&spec.task.container, image).await;
         verified.map_err(|error| Error::Invalid(error.to_string()))?;
         let inherited = self.mounts_of(&spec.volumes_from).map_err(of_setting)?;
         complete(id, &mut spec, &config, inherited);
@@ -76,22 +71,14 @@ impl LocalContainers {
         container.mounted_images = self.mounted_images(&container.spec).await;
         let mut warnings = warnings(&container.spec);
         let discarded = self.discard_unsupported(&mut container).await?;
-        warnings.extend(
-            discarded
-                .iter()
-                .map(|limit| format!("{limit}: the limit is discarded")),
-        );
+        warnings.extend(discarded.iter().map(|limit| format!("{limit}: the limit is discarded")));
         let name = self.reserve_name(name, id)?;
         container.name.clone_from(&name);
         if let Err(error) = self.store(container).await {
             self.index().names.remove(&name);
             return Err(error);
         }
-        Ok(Created {
-            id: container_id(id),
-            name,
-            warnings,
-        })
+        Ok(Created { id: container_id(id), name, warnings })
     }
 
     /// The images of its mounts, which a container keeps when their tags move. A later step reports missing ones.
@@ -116,10 +103,7 @@ impl LocalContainers {
         let name =
             name.unwrap_or_else(|| names::generate(&mut OsRandom, |name| names.contains_key(name)));
         if let Some(other) = names.get(&name) {
-            return Err(Error::NameInUse {
-                id: container_id(*other),
-                name,
-            });
+            return Err(Error::NameInUse { id: container_id(*other), name });
         }
         names.insert(name.clone(), id);
         Ok(name)
@@ -134,9 +118,7 @@ impl LocalContainers {
         // Until it is complete, the next daemon removes it.
         let with_volumes = true;
         let incomplete = Goal::Removed { with_volumes };
-        entry
-            .draft(|container| container.status.goal = incomplete)
-            .await;
+        entry.draft(|container| container.status.goal = incomplete).await;
         step();
         let executor = &self.shared.executor;
         executor.networks().set_container(id, networks);
@@ -178,9 +160,7 @@ impl LocalContainers {
                 Some((key, "ro")) => (key, true),
                 Some((key, "rw" | "z" | "Z")) => (key, false),
                 Some((_, mode)) => {
-                    return Err(Error::Invalid(format!(
-                        "invalid mode for volumes-from: {mode}"
-                    )));
+                    return Err(Error::Invalid(format!("invalid mode for volumes-from: {mode}")));
                 }
                 None => (text.as_str(), false),
             };
@@ -255,17 +235,12 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
 /// Checks the values that only the start would use.
 fn check_values(spec: &LocalSpec) -> Result<(), String> {
     let container = &spec.task.container;
-    let shares_network = matches!(
-        spec.network_mode,
-        NetworkMode::Host | NetworkMode::Container(_)
-    );
+    let shares_network = matches!(spec.network_mode, NetworkMode::Host | NetworkMode::Container(_));
     Bandwidth::check(&container.labels, shares_network)?;
     container.privileges.apparmor.check()?;
     let score = container.oom_score_adj;
     if !(-1000..=1000).contains(&score) {
-        return Err(format!(
-            "the OOM score adjustment {score} is not from -1000 to 1000"
-        ));
+        return Err(format!("the OOM score adjustment {score} is not from -1000 to 1000"));
     }
     let mut subpaths =
         (container.mounts.iter()).flat_map(|mount| [&mount.volume.subpath, &mount.image.subpath]);
@@ -275,9 +250,9 @@ fn check_values(spec: &LocalSpec) -> Result<(), String> {
     let mut protected =
         (spec.system_paths.iter()).flat_map(|paths| paths.masked.iter().chain(&paths.readonly));
     match protected.find(|path| !path.starts_with('/') || path.contains('\0')) {
-        Some(path) => Err(format!(
-            "the masked or read-only path {path:?} must be an absolute path"
-        )),
+        Some(path) => {
+            Err(format!("the masked or read-only path {path:?} must be an absolute path"))
+        }
         None => Ok(()),
     }
 }
@@ -308,10 +283,7 @@ fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Ve
         let is_anonymous = own.kind == MountKind::Volume && own.source.is_empty();
         !(is_anonymous && inherited.iter().any(is_inherited))
     });
-    let targets = container
-        .mounts
-        .iter()
-        .map(|mount| plain_path(&mount.target));
+    let targets = container.mounts.iter().map(|mount| plain_path(&mount.target));
     let mut targets: BTreeSet<String> = targets.collect();
     let declared = image.volumes.iter().map(|target| Mount {
         kind: MountKind::Volume,
@@ -376,22 +348,12 @@ mod tests {
         };
         let mut spec = LocalSpec::default();
         let container = &mut Arc::make_mut(&mut spec.task).container;
-        container.mounts = vec![
-            mount("mine", "/data/"),
-            mount("", "/new"),
-            mount("", "/cache/"),
-        ];
+        container.mounts = vec![mount("mine", "/data/"), mount("", "/new"), mount("", "/cache/")];
         let inherited = vec![mount("theirs", "/data"), mount("shared", "/cache")];
         complete(TaskId::from_number(1), &mut spec, &image, inherited);
         let mounts = &spec.task.container.mounts;
-        let named: Vec<_> = mounts
-            .iter()
-            .map(|it| (&*it.target, it.source.len()))
-            .collect();
-        assert_eq!(
-            named,
-            [("/data/", 4), ("/new", 64), ("/cache", 6), ("/own", 64)]
-        );
+        let named: Vec<_> = mounts.iter().map(|it| (&*it.target, it.source.len())).collect();
+        assert_eq!(named, [("/data/", 4), ("/new", 64), ("/cache", 6), ("/own", 64)]);
         let is_anonymous = |it: &Mount| it.volume.labels.contains_key(ANONYMOUS_LABEL);
         let anonymous: Vec<_> = mounts.iter().map(is_anonymous).collect();
         assert_eq!(anonymous, [false, true, false, true]);
@@ -399,10 +361,7 @@ mod tests {
 
     #[test]
     fn conflicting_settings_are_rejected() {
-        let policy = |condition| types::local::RestartPolicy {
-            condition,
-            max_retries: 3,
-        };
+        let policy = |condition| types::local::RestartPolicy { condition, max_retries: 3 };
         let shared = LocalSpec {
             network_mode: NetworkMode::Container("db".to_owned()),
             ..LocalSpec::default()
@@ -420,13 +379,7 @@ mod tests {
             (shared.clone(), None),
             (with_dns, Some("dns and the container type")),
             (linked_on_host, Some("can't be used with links")),
-            (
-                LocalSpec {
-                    publish_all: true,
-                    ..shared
-                },
-                Some("port publishing"),
-            ),
+            (LocalSpec { publish_all: true, ..shared }, Some("port publishing")),
             (
                 LocalSpec {
                     auto_remove: true,
@@ -436,10 +389,7 @@ mod tests {
                 Some("AutoRemove"),
             ),
             (
-                LocalSpec {
-                    restart: policy(RestartCondition::Always),
-                    ..LocalSpec::default()
-                },
+                LocalSpec { restart: policy(RestartCondition::Always), ..LocalSpec::default() },
                 Some("maximum retry count"),
             ),
         ] {

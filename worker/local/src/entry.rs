@@ -81,14 +81,12 @@ impl Entry {
     /// Waits for the end of a run, also if the next one has begun since.
     pub(crate) async fn ended(&self, run: &LocalContainer) {
         let runs = run.status.runs;
-        self.until(|now| !now.status.is_running || now.status.runs != runs)
-            .await;
+        self.until(|now| !now.status.is_running || now.status.runs != runs).await;
     }
 
     /// Waits until it is known whether the container still runs after a restart of the daemon.
     pub(crate) async fn resumed(&self) {
-        self.until(|container| container.status.activity != Activity::Resuming)
-            .await;
+        self.until(|container| container.status.activity != Activity::Resuming).await;
     }
 
     /// Changes the container. `change` can reject the present state.
@@ -183,10 +181,7 @@ impl Entry {
         let container = self.get();
         if *is_unwritten {
             let written = self.write(&container, Writing::Attempted).await;
-            written.map_err(|source| Error::Unrecorded {
-                name: container.name.clone(),
-                source,
-            })?;
+            written.map_err(|source| Error::Unrecorded { name: container.name.clone(), source })?;
             *is_unwritten = false;
         }
         Ok(())
@@ -226,8 +221,6 @@ impl Entry {
     /// Clients that wait for the next run.
     pub(crate) fn attaching(&self) -> MutexGuard<'_, Vec<oneshot::Sender<PreparedRun>>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.attaching
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.attaching.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -64,10 +64,7 @@ pub enum Error {
     #[error(
         "container {name} has changed, but a restart of swarmd would undo it until the disk has space"
     )]
-    Unrecorded {
-        name: String,
-        source: files::FileError,
-    },
+    Unrecorded { name: String, source: files::FileError },
     #[error("the daemon is stopping")]
     Stopping,
 }
@@ -81,10 +78,7 @@ impl Error {
     /// The exit code of a container whose start has failed.
     pub(crate) fn exit_code(&self) -> i32 {
         match self {
-            Self::Start {
-                exit_code: Some(code),
-                ..
-            } if *code != RUNTIME_FAULT => *code,
+            Self::Start { exit_code: Some(code), .. } if *code != RUNTIME_FAULT => *code,
             _ => NOT_CREATED,
         }
     }

@@ -59,11 +59,6 @@ pub(crate) fn line(entry: &HostEntry) -> String {
 /// Replaces the lines of the `old` entries. Those that a program of the container has written stay.
 pub(crate) fn replaced(hosts: &str, old: &[HostEntry], new: &[HostEntry]) -> String {
     let own: Vec<String> = old.iter().chain(new).map(line).collect();
-    let kept = hosts
-        .lines()
-        .map(str::to_owned)
-        .filter(|text| !own.contains(text));
-    kept.chain(new.iter().map(line))
-        .map(|text| text + "\n")
-        .collect()
+    let kept = hosts.lines().map(str::to_owned).filter(|text| !own.contains(text));
+    kept.chain(new.iter().map(line)).map(|text| text + "\n").collect()
 }

@@ -33,10 +33,7 @@ impl LocalContainers {
                 container.spec.restart = restart;
             }
             let spec = &mut container.spec;
-            change(
-                &mut Arc::make_mut(&mut spec.task).resources,
-                &mut spec.cpu_period_us,
-            );
+            change(&mut Arc::make_mut(&mut spec.task).resources, &mut spec.cpu_period_us);
             if spec.task != before.spec.task || spec.cpu_period_us != before.spec.cpu_period_us {
                 this.check_update(&before, &mut container).await?;
             }
@@ -82,9 +79,7 @@ impl LocalContainers {
         let changes_cgroup = before.is_running();
         let applied = async {
             if changes_cgroup {
-                executor
-                    .update_local(&after.task(), after.spec.cpu_period_us)
-                    .await?;
+                executor.update_local(&after.task(), after.spec.cpu_period_us).await?;
             }
             let update = |present: &mut LocalContainer| {
                 present.spec = after.spec;
@@ -95,9 +90,8 @@ impl LocalContainers {
         let applied = applied.await;
         if applied.is_err()
             && changes_cgroup
-            && let Err(error) = executor
-                .update_local(&before.task(), before.spec.cpu_period_us)
-                .await
+            && let Err(error) =
+                executor.update_local(&before.task(), before.spec.cpu_period_us).await
         {
             let name = &before.name;
             tracing::warn!(container = name, %error, "failed to restore the limits of a container");
@@ -114,10 +108,7 @@ impl LocalContainers {
         let tried = executor.try_local_limits(container.task(), &options).await;
         let unsupported = tried.map_err(|error| Error::Invalid(error.to_string()))?;
         for limit in &unsupported {
-            discard(
-                *limit,
-                &mut Arc::make_mut(&mut container.spec.task).resources,
-            );
+            discard(*limit, &mut Arc::make_mut(&mut container.spec.task).resources);
         }
         Ok(unsupported.into_iter().collect())
     }
@@ -136,21 +127,15 @@ fn discard(limit: Unsupported, resources: &mut ResourceRequirements) {
 
 /// Checks limits that no node accepts, with Docker's texts.
 pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
-    if let Some(period) = spec
-        .cpu_period_us
-        .filter(|period| !CPU_PERIODS.contains(period))
-    {
-        return Err(Error::Invalid(format!(
-            "the CPU period {period} is not from 1000 to 1000000"
-        )));
+    if let Some(period) = spec.cpu_period_us.filter(|period| !CPU_PERIODS.contains(period)) {
+        return Err(Error::Invalid(format!("the CPU period {period} is not from 1000 to 1000000")));
     }
     let resources = &spec.task.resources;
     let problem = match resources.limits.memory_bytes {
         0 => return Ok(()),
-        1..MEMORY_LIMIT_MIN => format!(
-            "Minimum memory limit allowed is {}MB",
-            MEMORY_LIMIT_MIN >> 20
-        ),
+        1..MEMORY_LIMIT_MIN => {
+            format!("Minimum memory limit allowed is {}MB", MEMORY_LIMIT_MIN >> 20)
+        }
         limit if limit < resources.reservations.memory_bytes => format!(
             "Minimum memory limit can not be less than memory reservation limit: reserve at most \
              {limit} bytes"

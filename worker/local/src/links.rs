@@ -116,9 +116,7 @@ impl LocalContainers {
             return settings;
         }
         // A link for a user-defined network must not reveal the variables of the other container.
-        let has_variables = container
-            .networks()
-            .is_ok_and(|own| !own.has_user_defined_network());
+        let has_variables = container.networks().is_ok_and(|own| !own.has_user_defined_network());
         for link in &container.spec.links {
             let (name, alias) = split_link(link);
             let Some(other) = self.linked(name) else {
@@ -130,14 +128,9 @@ impl LocalContainers {
             if has_variables {
                 let (images, image) = (self.shared.executor.images().clone(), other.image);
                 let config = blocking(move || images.config(&image)).await;
-                let link = variables::Link {
-                    owner: &container.name,
-                    alias,
-                    address: entry.address,
-                };
-                settings
-                    .env
-                    .extend(link.variables(&other.spec, &config.unwrap_or_default().env));
+                let link =
+                    variables::Link { owner: &container.name, alias, address: entry.address };
+                settings.env.extend(link.variables(&other.spec, &config.unwrap_or_default().env));
             }
             settings.hosts.push(entry);
         }
@@ -208,10 +201,7 @@ fn with_line(hosts: &str, alias: &str, line: Option<&HostEntry>) -> String {
         let mut names = line.split_ascii_whitespace().skip(1);
         names.next() == Some(alias) && names.next().is_some()
     };
-    let kept = hosts
-        .lines()
-        .filter(|line| !is_of_link(line))
-        .map(str::to_owned);
+    let kept = hosts.lines().filter(|line| !is_of_link(line)).map(str::to_owned);
     let added = line.map(hosts::line);
     kept.chain(added).map(|line| line + "\n").collect()
 }

@@ -84,9 +84,7 @@ mod tests {
         let free = generate(&mut Zeros, |_| false);
         assert_eq!(free, "agile_agnesi");
         assert_eq!(parse(&free).unwrap(), free);
-        let next = generate(&mut Zeros, |name| {
-            ["agile_agnesi", "agile_agnesi8"].contains(&name)
-        });
+        let next = generate(&mut Zeros, |name| ["agile_agnesi", "agile_agnesi8"].contains(&name));
         assert_eq!(next, "agile_agnesi9");
     }
 

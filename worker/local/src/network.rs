@@ -27,13 +27,8 @@ impl LocalContainer {
             return Ok(vec![]);
         }
         let (present, added) = (self.networks()?, &self.status.added_networks);
-        let keys = spec
-            .networks
-            .iter()
-            .map(|endpoint| endpoint.network.clone());
-        Ok(keys
-            .filter(|key| added.contains(key) || !present.has_network(key))
-            .collect())
+        let keys = spec.networks.iter().map(|endpoint| endpoint.network.clone());
+        Ok(keys.filter(|key| added.contains(key) || !present.has_network(key)).collect())
     }
 
     /// Its networks and published ports.
@@ -56,11 +51,8 @@ impl LocalContainers {
         endpoint: NetworkEndpoint,
         links: Vec<String>,
     ) -> Result<(), Error> {
-        let mut linked = LocalSpec {
-            networks: vec![endpoint.clone()],
-            links,
-            ..LocalSpec::default()
-        };
+        let mut linked =
+            LocalSpec { networks: vec![endpoint.clone()], links, ..LocalSpec::default() };
         if !linked.links.is_empty() {
             self.resolve_links(&mut linked)?;
         }
@@ -166,9 +158,7 @@ impl LocalContainers {
     pub(crate) async fn adjust(&self, container: &LocalContainer) -> Result<(), Error> {
         let (executor, task) = (&self.shared.executor, container.task());
         let old = executor.own_hosts(&task);
-        executor
-            .networks()
-            .set_container(container.id, container.networks()?);
+        executor.networks().set_container(container.id, container.networks()?);
         if let Some(running) = self.running_container(container).await? {
             executor.adjust_local(&task, &running).await?;
             let new = executor.own_hosts(&task);

@@ -42,10 +42,7 @@ impl LocalContainers {
 
     /// All containers as tasks without a service.
     pub fn tasks(&self) -> Vec<Task> {
-        self.list()
-            .iter()
-            .map(|container| container.task())
-            .collect()
+        self.list().iter().map(|container| container.task()).collect()
     }
 
     /// Size of the files that a container has written, in bytes. Blocks while it reads all directories.
@@ -72,10 +69,7 @@ impl LocalContainers {
         };
         // The sender only ends with a removed container.
         let container = state.wait_for(is_met).await;
-        Ok(container.map_or_else(
-            |_| Exit::default(),
-            |container| container.status.exit.clone(),
-        ))
+        Ok(container.map_or_else(|_| Exit::default(), |container| container.status.exit.clone()))
     }
 
     /// Removes all containers that do not run and match the filters `label`, `label!` and `until`, with a time
@@ -91,10 +85,8 @@ impl LocalContainers {
             .map_err(|error| Error::Invalid(error.to_string()))?;
         let (mut removed, mut reclaimed_bytes) = (vec![], 0);
         for container in self.list() {
-            let is_stopped = matches!(
-                container.state(),
-                State::Created | State::Exited | State::Dead
-            );
+            let is_stopped =
+                matches!(container.state(), State::Created | State::Exited | State::Dead);
             if !is_stopped || !self.is_selected(&container, &selection).await {
                 continue;
             }

@@ -74,9 +74,7 @@ impl LocalContainers {
             Ok(()) => Activity::Removed,
             Err(_) => Activity::Dead,
         };
-        entry
-            .set(|container| container.status.activity = activity)
-            .await;
+        entry.set(|container| container.status.activity = activity).await;
         removed
     }
 

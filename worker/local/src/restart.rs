@@ -43,15 +43,7 @@ mod tests {
     use crate::Exit;
 
     fn status(goal: Goal, code: i32, restart_count: u32) -> Status {
-        Status {
-            goal,
-            restart_count,
-            exit: Exit {
-                code,
-                ..Exit::default()
-            },
-            ..Status::default()
-        }
+        Status { goal, restart_count, exit: Exit { code, ..Exit::default() }, ..Status::default() }
     }
 
     #[test]
@@ -70,10 +62,7 @@ mod tests {
             (UnlessStopped, Stopped, 0, (false, false)),
             (UnlessStopped, Created, 0, (false, false)),
         ] {
-            let policy = RestartPolicy {
-                condition,
-                max_retries: 0,
-            };
+            let policy = RestartPolicy { condition, max_retries: 0 };
             let status = status(goal, code, 7);
             let found = (is_due(policy, &status), is_due_with_daemon(policy, &status));
             assert_eq!(found, expected, "{condition:?} {goal:?} {code}");
@@ -82,10 +71,7 @@ mod tests {
 
     #[test]
     fn failures_are_limited() {
-        let policy = RestartPolicy {
-            condition: RestartCondition::OnFailure,
-            max_retries: 2,
-        };
+        let policy = RestartPolicy { condition: RestartCondition::OnFailure, max_retries: 2 };
         let is_due = [0, 1, 2].map(|count| is_due(policy, &status(Goal::Running, 1, count)));
         assert_eq!(is_due, [true, true, false]);
     }

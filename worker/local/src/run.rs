@@ -106,16 +106,12 @@ impl LocalContainers {
             let executor = &self.shared.executor;
             executor.networks().check_existence(&networks)?;
             executor.networks().set_container(container.id, networks);
-            self.launch(entry, self.controller(&container, options)?)
-                .await
+            self.launch(entry, self.controller(&container, options)?).await
         };
         let launched = launched.await;
         if let Err(error) = &launched {
-            let exit = Exit {
-                code: error.exit_code(),
-                error: error.to_string(),
-                ..Exit::default()
-            };
+            let exit =
+                Exit { code: error.exit_code(), error: error.to_string(), ..Exit::default() };
             let failed = |container: &mut LocalContainer| {
                 let status = &mut container.status;
                 status.is_running = false;
@@ -207,10 +203,10 @@ impl LocalContainers {
             let (delay, mut connected) = mpsc::channel(1);
             for client in waiting {
                 // The client may have disconnected.
-                drop(client.send(PreparedRun {
-                    container: container.clone(),
-                    _delay: delay.clone(),
-                }));
+                drop(
+                    client
+                        .send(PreparedRun { container: container.clone(), _delay: delay.clone() }),
+                );
             }
             drop(delay);
             let _ = tokio::time::timeout(ATTACH_MAX, connected.recv()).await;

@@ -47,10 +47,8 @@ impl LocalContainers {
         let mut network = None;
         if let NetworkMode::Container(key) = &spec.network_mode {
             let other = self.running(key).await?;
-            network = Some(SharedNetwork {
-                namespace: namespace(&other, "net"),
-                etc: other.etc_dir(),
-            });
+            network =
+                Some(SharedNetwork { namespace: namespace(&other, "net"), etc: other.etc_dir() });
         }
         Ok(LocalOptions {
             network,

@@ -64,9 +64,7 @@ impl LocalContainers {
             if !matches!(adopted, Ok(true)) {
                 self.end(entry, None).await;
             }
-            entry
-                .set(|container| container.status.finish(Activity::Resuming))
-                .await;
+            entry.set(|container| container.status.finish(Activity::Resuming)).await;
             return adopted.map(drop);
         }
         if restart::is_due_with_daemon(policy, status) {
@@ -162,16 +160,12 @@ impl LocalContainers {
         if exit.oom_killed && !container.status.exit.is_oom_killed {
             self.report(&container, "oom");
         }
-        let run = exit
-            .finished_at_ns
-            .saturating_sub(container.status.started_at);
+        let run = exit.finished_at_ns.saturating_sub(container.status.started_at);
         let run = Duration::from_nanos(run);
         let executor = &self.shared.executor;
         executor.report_unmounts(container.id);
         let die = executor.event(&container.task(), Some(container.image), "die");
-        let die = die
-            .with("exitCode", exit.code)
-            .with("execDuration", run.as_secs());
+        let die = die.with("exitCode", exit.code).with("execDuration", run.as_secs());
         let is_killed = entry.is_killed.load(Ordering::Relaxed);
         let ended = |container: &mut LocalContainer| {
             let (policy, status) = (container.spec.restart, &mut container.status);
@@ -181,9 +175,7 @@ impl LocalContainers {
             status.exit = Exit {
                 code: exit.code,
                 is_oom_killed: exit.oom_killed,
-                error: exit
-                    .error
-                    .map_or_else(String::new, |fault| fault.to_string()),
+                error: exit.error.map_or_else(String::new, |fault| fault.to_string()),
             };
             if is_killed && status.goal == Goal::Running {
                 status.goal = Goal::Stopped;
@@ -254,9 +246,5 @@ impl LocalContainers {
 
 fn log(entry: &Arc<Entry>, error: &Error) {
     let (name, error) = (&entry.get().name, failure::chain(error));
-    tracing::error!(
-        container = name,
-        error,
-        "failed to continue with a container"
-    );
+    tracing::error!(container = name, error, "failed to continue with a container");
 }

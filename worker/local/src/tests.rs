@@ -32,10 +32,7 @@ struct Node {
 
 impl Node {
     fn new() -> Option<Self> {
-        let mut node = Self {
-            machine: Machine::new()?,
-            daemon: None,
-        };
+        let mut node = Self { machine: Machine::new()?, daemon: None };
         node.open();
         Some(node)
     }
@@ -59,11 +56,7 @@ impl Node {
         drop(tasks);
         self.machine.reopen();
         self.open();
-        self.machine
-            .executor()
-            .retain(&BTreeSet::new())
-            .await
-            .unwrap();
+        self.machine.executor().retain(&BTreeSet::new()).await.unwrap();
         self.local().resume();
     }
 
@@ -83,9 +76,8 @@ impl Node {
     /// Starts a container, and returns its output after its end.
     async fn output(&self, name: &str) -> Vec<String> {
         let ended = self.local().wait(name, WaitCondition::NextExit);
-        let (_, started) = tokio::join!(with_timeout(ended), async {
-            self.local().start(name).await.unwrap()
-        });
+        let (_, started) =
+            tokio::join!(with_timeout(ended), async { self.local().start(name).await.unwrap() });
         assert!(started);
         lines(&self.handle(name).await.log_dir())
     }
@@ -106,10 +98,7 @@ impl Node {
         let files = std::fs::read_dir(self.machine.dir.path().join("local")).unwrap();
         assert_eq!(files.count(), 0, "{what}");
         assert!(self.machine.volumes().list().is_empty(), "{what}");
-        assert!(
-            !self.machine.executor().image_in_use(&self.machine.image),
-            "{what}"
-        );
+        assert!(!self.machine.executor().image_in_use(&self.machine.image), "{what}");
     }
 }
 
@@ -143,10 +132,7 @@ async fn containers_keep_their_files_and_logs() {
         let runtime = node.machine.executor().runtime();
         let container = runtime.attach(local.get("job").unwrap().id.as_str()).await;
         let dir = container.unwrap().unwrap().log_dir();
-        assert_eq!(
-            lines(&dir),
-            (1..=run).map(|run| run.to_string()).collect::<Vec<_>>()
-        );
+        assert_eq!(lines(&dir), (1..=run).map(|run| run.to_string()).collect::<Vec<_>>());
         assert!(local.size(local.get("job").unwrap().id) > 0);
         node.restart().await;
         assert_eq!(node.local().get("job").unwrap().state(), State::Exited);
@@ -177,10 +163,8 @@ async fn restart_policies_survive_the_daemon() {
         ("new", Always, "exec sleep 1000"),
     ] {
         let mut spec = spec(script);
-        spec.restart = RestartPolicy {
-            condition,
-            max_retries: if condition == OnFailure { 2 } else { 0 },
-        };
+        spec.restart =
+            RestartPolicy { condition, max_retries: if condition == OnFailure { 2 } else { 0 } };
         node.local().create(name, spec).await.unwrap();
     }
     for name in ["failing", "steady", "stopped", "always"] {
@@ -190,15 +174,9 @@ async fn restart_policies_survive_the_daemon() {
     let is_over = async || local.get("failing").unwrap().state() == State::Exited;
     until("the last attempt", is_over).await;
     let failing = local.get("failing").unwrap();
-    assert_eq!(
-        (failing.status.restart_count, failing.status.exit.code),
-        (2, 3)
-    );
+    assert_eq!((failing.status.restart_count, failing.status.exit.code), (2, 3));
     // A container that has crashed starts again, but not one that a user has killed.
-    let options = StopOptions {
-        grace: Some(Duration::ZERO),
-        ..StopOptions::default()
-    };
+    let options = StopOptions { grace: Some(Duration::ZERO), ..StopOptions::default() };
     local.stop("stopped", options).await.unwrap();
     local.kill("always", Signal::KILL).await.unwrap();
     let started_at = local.get("steady").unwrap().status.started_at;
@@ -212,25 +190,16 @@ async fn restart_policies_survive_the_daemon() {
     drop(local);
     node.restart().await;
     let local = node.local().clone();
-    until("the start of the container", async || {
-        local.get("always").unwrap().state() == Running
-    })
-    .await;
+    until("the start of the container", async || local.get("always").unwrap().state() == Running)
+        .await;
     assert_eq!(states(&local), [Exited, Running, Exited, Running, Created]);
-    assert_eq!(
-        local.get("steady").unwrap().status.started_at,
-        started_at,
-        "it was not touched"
-    );
+    assert_eq!(local.get("steady").unwrap().status.started_at, started_at, "it was not touched");
     assert_eq!(node.pid("steady").await, pid);
     let (removed, _) = local.prune(&[], types::Timestamp::now()).await.unwrap();
     assert_eq!(removed.len(), 3);
     for name in ["steady", "always"] {
         let refused = local.remove(name, false, false).await.unwrap_err();
-        assert!(
-            refused.to_string().contains("stop the container before"),
-            "{refused}"
-        );
+        assert!(refused.to_string().contains("stop the container before"), "{refused}");
         local.remove(name, true, false).await.unwrap();
     }
     drop(local);
@@ -247,10 +216,7 @@ async fn prefix_that_also_matches_a_task_removes_nothing() {
     let controller = node.machine.controller(&task.unwrap());
     with_timeout(controller.prepare()).await.unwrap();
     let removed = node.local().remove(prefix, true, true).await;
-    assert!(
-        matches!(removed, Err(Error::Ambiguous { .. })),
-        "{removed:?}"
-    );
+    assert!(matches!(removed, Err(Error::Ambiguous { .. })), "{removed:?}");
     with_timeout(controller.remove()).await.unwrap();
     node.local().remove(prefix, true, true).await.unwrap();
     node.check_clean("removed");
@@ -265,12 +231,7 @@ async fn names_and_prefixes_select_one_container() {
     let mut ids: Vec<_> = created.iter().flatten().map(|it| it.id.clone()).collect();
     assert_eq!(ids.len(), 1, "{created:?}");
     let conflict = created.into_iter().find_map(Result::err).unwrap();
-    assert!(
-        conflict
-            .to_string()
-            .contains("is already in use by container"),
-        "{conflict}"
-    );
+    assert!(conflict.to_string().contains("is already in use by container"), "{conflict}");
     for _ in 0..17 {
         ids.push(local.create("", spec("true")).await.unwrap().id);
     }
@@ -285,11 +246,7 @@ async fn names_and_prefixes_select_one_container() {
     assert!(matches!(removed, Err(Error::Unknown(_))), "{removed:?}");
     // Sixteen digits are not enough for eighteen containers.
     let digits = (0..16).map(|digit| local.get(&format!("{digit:x}")));
-    assert!(
-        digits
-            .into_iter()
-            .any(|found| matches!(found, Err(Error::Ambiguous { .. })))
-    );
+    assert!(digits.into_iter().any(|found| matches!(found, Err(Error::Ambiguous { .. }))));
     let removals = ids.iter().map(|id| local.remove(id, false, false));
     let removals = futures::future::join_all(removals).await;
     assert!(removals.iter().all(Result::is_ok), "{removals:?}");
@@ -307,10 +264,7 @@ async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
     let path = local.path(local.get("db").unwrap().id);
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
-    let options = StopOptions {
-        grace: Some(Duration::ZERO),
-        ..StopOptions::default()
-    };
+    let options = StopOptions { grace: Some(Duration::ZERO), ..StopOptions::default() };
     let failed = local.stop("db", options).await.unwrap_err();
     assert!(matches!(failed, Error::Unrecorded { .. }), "{failed}");
     assert_eq!(local.get("db").unwrap().state(), State::Exited);

@@ -16,46 +16,16 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 /// Requests; see [`crate::NetworkHandle`].
 #[derive(Debug)]
 pub(crate) enum Command {
-    Reserve {
-        task: TaskId,
-        request: NetworkRequest,
-        reply: Reply<Sandbox>,
-    },
-    Attach {
-        task: TaskId,
-        pid: u32,
-        reply: Reply<()>,
-    },
-    Adjust {
-        task: TaskId,
-        request: NetworkRequest,
-        reply: Reply<AttachmentChange>,
-    },
-    Release {
-        task: TaskId,
-        reply: Reply<()>,
-    },
-    Retain {
-        known: BTreeSet<TaskId>,
-        reply: Reply<Vec<(Sandbox, u32)>>,
-    },
-    CreateNetwork {
-        network: Network,
-        reply: Reply<()>,
-    },
-    RemoveNetwork {
-        id: NetworkId,
-        reply: Reply<()>,
-    },
-    Verify {
-        reply: Reply<VerifyResult>,
-    },
-    Flush {
-        reply: Reply<()>,
-    },
-    Look {
-        reply: Reply<()>,
-    },
+    Reserve { task: TaskId, request: NetworkRequest, reply: Reply<Sandbox> },
+    Attach { task: TaskId, pid: u32, reply: Reply<()> },
+    Adjust { task: TaskId, request: NetworkRequest, reply: Reply<AttachmentChange> },
+    Release { task: TaskId, reply: Reply<()> },
+    Retain { known: BTreeSet<TaskId>, reply: Reply<Vec<(Sandbox, u32)>> },
+    CreateNetwork { network: Network, reply: Reply<()> },
+    RemoveNetwork { id: NetworkId, reply: Reply<()> },
+    Verify { reply: Reply<VerifyResult> },
+    Flush { reply: Reply<()> },
+    Look { reply: Reply<()> },
 }
 
 pub(crate) fn response<T>(reply: Reply<T>, result: Result<T, Error>) {

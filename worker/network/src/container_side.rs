@@ -40,10 +40,7 @@ pub(crate) fn set_up(
         let has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
             let name = LinkName::existing(&interface.name);
-            let index = links
-                .iter()
-                .find(|(_, found, _)| *found == name)
-                .map(|link| link.0);
+            let index = links.iter().find(|(_, found, _)| *found == name).map(|link| link.0);
             let missing = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
             let index = index.ok_or_else(missing)?;
             indices.push(index);
@@ -59,10 +56,7 @@ pub(crate) fn set_up(
 
 /// Adds objects. Existing ones stay.
 fn add(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
-    let mut errors = socket
-        .execute(requests)?
-        .into_iter()
-        .map(|(_, errno)| errno);
+    let mut errors = socket.execute(requests)?.into_iter().map(|(_, errno)| errno);
     let error = errors.find(|errno| *errno != rustix::io::Errno::EXIST);
     error.map_or(Ok(()), |errno| Err(errno.into()))
 }
@@ -107,10 +101,7 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
     };
     let has_ipv6 = interface.all_addresses().any(|it| it.addr().is_ipv6());
     // No autoconfigured addresses, as in Docker.
-    set(
-        &format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"),
-        if has_ipv6 { "0" } else { "1" },
-    )?;
+    set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     if has_ipv6 {
         // The allocator guarantees unique addresses, and no node would answer the probe.
         set(&format!("/proc/sys/net/ipv6/conf/{name}/accept_dad"), "0")?;

@@ -67,11 +67,7 @@ impl NetworkInputs {
 impl<'a> DesiredInputs<'a> {
     /// Index of this node, which determines its MAC address.
     pub(crate) fn index(&self) -> u32 {
-        self.view
-            .endpoints
-            .settings
-            .as_ref()
-            .map_or(0, |settings| settings.index)
+        self.view.endpoints.settings.as_ref().map_or(0, |settings| settings.index)
     }
 
     /// Overlay networks of this node.
@@ -86,20 +82,16 @@ impl<'a> DesiredInputs<'a> {
             Some(network) if network.spec.driver == NetworkDriver::Overlay => {
                 self.underlay.overlay_mtu(network.spec.encrypted, requested)
             }
-            Some(_) | None => requested.map_or(self.underlay.mtu, |requested| {
-                requested.min(self.underlay.mtu)
-            }),
+            Some(_) | None => {
+                requested.map_or(self.underlay.mtu, |requested| requested.min(self.underlay.mtu))
+            }
         }
     }
 }
 
 /// The bridge of an overlay network.
 pub(crate) fn bridge_of(network: &Network) -> LinkName {
-    if network.spec.ingress {
-        LinkName::ingress()
-    } else {
-        LinkName::overlay(network.id)
-    }
+    if network.spec.ingress { LinkName::ingress() } else { LinkName::overlay(network.id) }
 }
 
 /// Returns the desired kernel state.
@@ -135,22 +127,13 @@ pub(crate) fn additions(inputs: DesiredInputs<'_>, known: &KernelState) -> Optio
     let macs: BTreeSet<Mac> = added.port_macs.iter().map(|(_, mac)| *mac).collect();
     let only_adds = added.links.iter().all(is_new_port)
         && added.addresses.is_empty()
-        && !added
-            .neighbors
-            .keys()
-            .any(|it| known.neighbors.contains_key(it))
+        && !added.neighbors.keys().any(|it| known.neighbors.contains_key(it))
         && !known.port_macs.iter().any(|(_, mac)| macs.contains(mac));
     only_adds.then_some(added)
 }
 
 fn bridge(mac: Mac, mtu: u32) -> Link {
-    Link {
-        kind: LinkKind::Bridge,
-        mac: Some(mac),
-        mtu,
-        is_up: true,
-        port: None,
-    }
+    Link { kind: LinkKind::Bridge, mac: Some(mac), mtu, is_up: true, port: None }
 }
 
 /// Adds the bridge of an overlay network, its tunnels and its remote endpoints.
@@ -224,11 +207,7 @@ fn vxlan_devices(
         false => inputs.guarded.contains(&subnet.vni),
     });
     for (subnet, local) in guarded.flat_map(|one| locals.iter().map(move |at| (one, at))) {
-        let kind = LinkKind::Vxlan {
-            vni: subnet.vni,
-            port,
-            local: *local,
-        };
+        let kind = LinkKind::Vxlan { vni: subnet.vni, port, local: *local };
         state.links.insert(
             LinkName::tunnel(subnet.vni, local.is_ipv6()),
             tunnel(kind, mtu, bridge_of(network)),
@@ -249,13 +228,7 @@ fn tap_devices(inputs: DesiredInputs<'_>, network: &Network, mtu: u32, state: &m
 }
 
 fn tunnel(kind: LinkKind, mtu: u32, bridge: LinkName) -> Link {
-    Link {
-        kind,
-        mac: None,
-        mtu,
-        is_up: true,
-        port: Some(BridgePort::tunnel(bridge)),
-    }
+    Link { kind, mac: None, mtu, is_up: true, port: Some(BridgePort::tunnel(bridge)) }
 }
 
 /// The names that tunnels of a network can have.
@@ -280,20 +253,12 @@ fn forget(tunnels: &[LinkName], mac: Mac, state: &mut KernelState) {
 /// Adds the host side of a container's interfaces.
 fn ports(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut KernelState) {
     for interface in &sandbox.interfaces {
-        let InterfaceKind::Bridge {
-            bridge: name,
-            port,
-            is_isolated,
-        } = &interface.base
-        else {
+        let InterfaceKind::Bridge { bridge: name, port, is_isolated } = &interface.base else {
             continue;
         };
         let mtu = inputs.mtu(interface.network, interface.requested_mtu);
         // Also without information from the managers, because the container has the interface.
-        state
-            .links
-            .entry(name.clone())
-            .or_insert_with(|| bridge(mac, mtu));
+        state.links.entry(name.clone()).or_insert_with(|| bridge(mac, mtu));
         let subnets = match interface.network {
             None => inputs.local.outbound(),
             Some(network) => inputs.local.of(network),
@@ -324,9 +289,7 @@ fn ports(inputs: DesiredInputs<'_>, sandbox: &Sandbox, mac: Mac, state: &mut Ker
         }
         state.port_macs.insert((port.clone(), interface.mac));
         for address in interface.all_addresses() {
-            state
-                .neighbors
-                .insert((name.clone(), address.addr()), interface.mac);
+            state.neighbors.insert((name.clone(), address.addr()), interface.mac);
         }
     }
 }

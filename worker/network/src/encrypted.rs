@@ -36,43 +36,31 @@ pub(crate) fn encrypted_networks(inputs: DesiredInputs<'_>) -> EncryptedNetworks
     let (port, device) = match inputs.encryption.wireguard {
         Wireguard::UserSpace => (data_path_port(inputs.view), None),
         Wireguard::Kernel => {
-            let device = TunnelDevice {
-                interface: DEVICE.to_owned(),
-                senders: tunnel_senders(inputs),
-            };
+            let device =
+                TunnelDevice { interface: DEVICE.to_owned(), senders: tunnel_senders(inputs) };
             (tunnel::VXLAN_PORT, Some(device))
         }
     };
-    EncryptedNetworks {
-        networks,
-        port,
-        device,
-    }
+    EncryptedNetworks { networks, port, device }
 }
 
 /// Returns the desired tunnels without the node's keys. Excludes networks whose plaintext the
 /// packet filter does not block yet.
 pub(crate) fn tunnel_desired(inputs: DesiredInputs<'_>) -> DesiredTunnels {
     let (mut networks, mut peers) = (Vec::new(), BTreeSet::new());
-    let encrypted = inputs
-        .overlays()
-        .into_iter()
-        .filter(|network| network.spec.encrypted);
+    let encrypted = inputs.overlays().into_iter().filter(|network| network.spec.encrypted);
     for network in encrypted {
         let mtu = inputs.mtu(Some(network.id), requested_mtu(network));
         let neighbors = neighbors(inputs, network);
         peers.extend(neighbors.iter().filter_map(|station| station.peer));
         // An address belongs to one of several subnets, but its owner sends to all of them.
         let vnis: BTreeSet<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
-        networks.extend(
-            vnis.intersection(&inputs.encryption.vnis)
-                .map(|vni| EncryptedNetwork {
-                    vni: *vni,
-                    device: LinkName::encrypted(*vni).to_string(),
-                    mtu,
-                    neighbors: neighbors.clone(),
-                }),
-        );
+        networks.extend(vnis.intersection(&inputs.encryption.vnis).map(|vni| EncryptedNetwork {
+            vni: *vni,
+            device: LinkName::encrypted(*vni).to_string(),
+            mtu,
+            neighbors: neighbors.clone(),
+        }));
     }
     networks.sort_by_key(|network| network.vni);
     DesiredTunnels {
@@ -106,41 +94,23 @@ fn neighbors(inputs: DesiredInputs<'_>, network: &Network) -> Vec<NeighborEntry>
     for remote in remote_endpoints(inputs, network) {
         neighbors.insert(
             remote.mac,
-            NeighborEntry {
-                mac: remote.mac,
-                addresses: remote.addresses,
-                peer: Some(remote.peer),
-            },
+            NeighborEntry { mac: remote.mac, addresses: remote.addresses, peer: Some(remote.peer) },
         );
     }
-    let interfaces = inputs
-        .sandboxes
-        .iter()
-        .flat_map(|sandbox| &sandbox.interfaces);
+    let interfaces = inputs.sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces);
     for interface in interfaces.filter(|one| one.network == Some(network.id)) {
         neighbors.insert(
             interface.mac,
             NeighborEntry {
                 mac: interface.mac,
-                addresses: interface
-                    .addresses
-                    .iter()
-                    .map(|address| address.addr())
-                    .collect(),
+                addresses: interface.addresses.iter().map(|address| address.addr()).collect(),
                 peer: None,
             },
         );
     }
     if network.spec.ingress {
         let mac = node_mac(inputs.index());
-        neighbors.insert(
-            mac,
-            NeighborEntry {
-                mac,
-                addresses: Vec::new(),
-                peer: None,
-            },
-        );
+        neighbors.insert(mac, NeighborEntry { mac, addresses: Vec::new(), peer: None });
     }
     neighbors.into_values().collect()
 }
@@ -155,11 +125,7 @@ fn peer_nodes(view: &NetworkInputs, indices: &BTreeSet<u32>) -> Vec<PeerNode> {
                 index: peer.index,
                 address,
                 port: tunnel::PORT,
-                keys: peer
-                    .wireguard_keys
-                    .iter()
-                    .map(|key| PublicKey(*key))
-                    .collect(),
+                keys: peer.wireguard_keys.iter().map(|key| PublicKey(*key)).collect(),
             })
         })
         .collect()

@@ -104,13 +104,8 @@ mod tests {
                 other_routes: vec![],
                 is_candidate: false,
             };
-            let peer = Peer {
-                node,
-                index: 1,
-                data_path: vec![],
-                wireguard_keys: vec![],
-                alive: are_up,
-            };
+            let peer =
+                Peer { node, index: 1, data_path: vec![], wireguard_keys: vec![], alive: are_up };
             endpoints.tasks.insert(task.task, Arc::new(task));
             endpoints.peers.insert(node, Arc::new(peer));
         }
@@ -128,11 +123,7 @@ mod tests {
         for (what, after, expected) in [
             ("unchanged", view(&[1, 2], true, true), &[][..]),
             ("draining", view(&[1, 2], false, true), &[]),
-            (
-                "silent node",
-                view(&[1, 2], true, true).with_dead_nodes(silent),
-                &[],
-            ),
+            ("silent node", view(&[1, 2], true, true).with_dead_nodes(silent), &[]),
             ("removed", view(&[1], true, true), &[2]),
             ("node down", view(&[1, 2], false, false), &[1, 2]),
         ] {
@@ -164,10 +155,7 @@ mod tests {
         let mut inputs = view(&[1], true, true);
         tracked.update(&inputs);
         let endpoint = inputs.endpoints.tasks.values().next().unwrap();
-        let next = TaskEndpoint {
-            task: TaskId::from_number(9),
-            ..TaskEndpoint::clone(endpoint)
-        };
+        let next = TaskEndpoint { task: TaskId::from_number(9), ..TaskEndpoint::clone(endpoint) };
         let table = Arc::make_mut(&mut inputs.endpoints);
         table.tasks = [(next.task, Arc::new(next))].into();
         assert_eq!(tracked.update(&inputs), endpoints(&[1]));

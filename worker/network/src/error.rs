@@ -66,12 +66,7 @@ pub enum Error {
     UnknownParent { network: String, parent: String },
     /// The driver does not support the mode.
     #[error("invalid {option} {mode:?} of network {network:?}: valid values are {allowed}")]
-    Mode {
-        network: String,
-        option: &'static str,
-        mode: String,
-        allowed: &'static str,
-    },
+    Mode { network: String, option: &'static str, mode: String, allowed: &'static str },
     /// The kernel lacks the driver.
     #[error("the kernel of this node does not support {0}")]
     Unsupported(&'static str),

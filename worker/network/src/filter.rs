@@ -92,9 +92,8 @@ impl BalancerInputs {
         let networks = sandbox.interfaces.iter().filter_map(|one| one.network);
         let services = networks.filter_map(|network| self.by_network.get(&network));
         let services = services.flatten();
-        let mut services: Services = services
-            .map(|(frontend, to)| (*frontend, to.clone()))
-            .collect();
+        let mut services: Services =
+            services.map(|(frontend, to)| (*frontend, to.clone())).collect();
         if sandbox.has_dns() {
             let responses = Backend::new(NAMES_ADDRESS).with_port(NAMES_PORT);
             for protocol in [nft::Protocol::Udp, nft::Protocol::Tcp] {
@@ -144,11 +143,7 @@ fn reachable(view: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
 }
 
 fn backends(view: &NetworkInputs) -> Backends {
-    let reachable = if view.lost.is_empty() {
-        BTreeSet::new()
-    } else {
-        reachable(view)
-    };
+    let reachable = if view.lost.is_empty() { BTreeSet::new() } else { reachable(view) };
     let is_lost = |task: &TaskEndpoint, network| {
         view.is_lost(task.node) && reachable.contains(&(task.service, network))
     };
@@ -214,11 +209,7 @@ fn frontends(port: &PublishedPort) -> Vec<Frontend> {
 }
 
 fn interfaces(port: &PublishedPort) -> Vec<String> {
-    if port.interface.is_empty() {
-        Vec::new()
-    } else {
-        vec![port.interface.clone()]
-    }
+    if port.interface.is_empty() { Vec::new() } else { vec![port.interface.clone()] }
 }
 
 /// The node's bridges for the packet filter.
@@ -228,11 +219,7 @@ pub(crate) fn node_bridges(
     local: &LocalSubnets,
 ) -> NodeBridges {
     let ingress = view.ingress();
-    let settings = view
-        .endpoints
-        .settings
-        .as_ref()
-        .filter(|_| ingress.is_some());
+    let settings = view.endpoints.settings.as_ref().filter(|_| ingress.is_some());
     let mut node_bridges = NodeBridges {
         ingress: ingress.map(|network| bridge_of(network).to_string()),
         index: settings.map_or(0, |settings| settings.index),
@@ -241,12 +228,7 @@ pub(crate) fn node_bridges(
     let mut internal = BTreeSet::new();
     let mut outbound: BTreeMap<LinkName, Outbound> = BTreeMap::new();
     for interface in sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces) {
-        let InterfaceKind::Bridge {
-            bridge,
-            is_isolated,
-            ..
-        } = &interface.base
-        else {
+        let InterfaceKind::Bridge { bridge, is_isolated, .. } = &interface.base else {
             continue;
         };
         let network = interface.network.and_then(|id| view.network(id));

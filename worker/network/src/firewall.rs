@@ -57,10 +57,7 @@ impl Admission {
             FirewallIntegration::On => keep_admitted(&woken, &watched),
             FirewallIntegration::Off => withdraw(),
         })?;
-        Ok(Self {
-            named_bridges,
-            wake,
-        })
+        Ok(Self { named_bridges, wake })
     }
 
     /// Sets the bridges whose names lack our prefix.
@@ -126,9 +123,7 @@ fn admit(interfaces: &BTreeSet<String>, trusted: &mut BTreeSet<String>) -> io::R
     // Only firewalls with a table here count: that of another network namespace may answer too.
     let firewalls = nft::foreign::firewalls().map_err(io::Error::other)?;
     let programs = iptables::programs(firewalls).into_iter();
-    let mut results: Vec<_> = programs
-        .map(|it| iptables::admit(&it, interfaces))
-        .collect();
+    let mut results: Vec<_> = programs.map(|it| iptables::admit(&it, interfaces)).collect();
     // The program of firewalld is slow, and most changes, such as those of fail2ban, do not concern us.
     let is_known = |name: &String| nft::foreign::firewalld_knows(name.trim_end_matches('+'));
     let is_current =

@@ -93,10 +93,7 @@ fn set_forwarding_v4(value: &str) -> io::Result<()> {
 pub(crate) fn forwarding_of_others(
     bridges: &BTreeSet<String>,
 ) -> io::Result<(Forwarding, Forwarding)> {
-    let only = |from| Forwarding::Only {
-        from,
-        bridges: bridges.clone(),
-    };
+    let only = |from| Forwarding::Only { from, bridges: bridges.clone() };
     let v4 = if read(IPV4, "all", "forwarding")? == BY_ADMINISTRATOR {
         Forwarding::Everything
     } else {

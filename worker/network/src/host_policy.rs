@@ -43,9 +43,7 @@ pub(crate) fn host_policy(inputs: DesiredInputs<'_>, bridges: &MachineFacts) -> 
         ..HostPolicy::default()
     };
     if let Some(ingress) = view.ingress() {
-        policy
-            .answering_bridges
-            .insert(bridge_of(ingress).to_string());
+        policy.answering_bridges.insert(bridge_of(ingress).to_string());
     }
     for interface in inputs.sandboxes.iter().flat_map(|one| &one.interfaces) {
         let InterfaceKind::Bridge { bridge, .. } = &interface.base else {

@@ -59,10 +59,7 @@ impl NetworkInputs {
     /// Replaces the port of the managers.
     #[must_use]
     pub fn with_manager_port(self, manager_port: u16) -> Self {
-        Self {
-            manager_port,
-            ..self
-        }
+        Self { manager_port, ..self }
     }
 
     /// Adds the networks that belong to this node only.
@@ -73,11 +70,7 @@ impl NetworkInputs {
         }
         let mut inputs = Self::clone(&self);
         // A network of the swarm can name a configuration that each node has for itself.
-        for (id, derived) in inputs
-            .derived
-            .iter_mut()
-            .filter(|(_, derived)| derived.is_none())
-        {
+        for (id, derived) in inputs.derived.iter_mut().filter(|(_, derived)| derived.is_none()) {
             let network = self.endpoints.networks.get(id);
             *derived = network.and_then(|network| configured(network, networks.values()));
         }
@@ -122,10 +115,7 @@ impl NetworkInputs {
         } else {
             endpoints.networks.insert(network.id, Arc::new(network));
         }
-        Arc::new(Self {
-            endpoints: Arc::new(endpoints),
-            ..Self::clone(self)
-        })
+        Arc::new(Self { endpoints: Arc::new(endpoints), ..Self::clone(self) })
     }
 
     /// Whether a node is considered dead. Never true for this node.
@@ -164,10 +154,7 @@ fn configured<'n>(
         ipv6: source.spec.ipv6,
         ..network.spec.clone()
     };
-    Some(Arc::new(Network {
-        spec,
-        ..network.clone()
-    }))
+    Some(Arc::new(Network { spec, ..network.clone() }))
 }
 
 /// ID of the default bridge, which no network in the store can have.
@@ -193,12 +180,7 @@ mod tests {
 
     fn network(number: u128, spec: NetworkSpec) -> (NetworkId, Arc<Network>) {
         let id = NetworkId::from_number(number);
-        let network = Network {
-            id,
-            meta: Meta::default(),
-            spec,
-            subnets: Vec::new(),
-        };
+        let network = Network { id, meta: Meta::default(), spec, subnets: Vec::new() };
         (id, Arc::new(network))
     }
 

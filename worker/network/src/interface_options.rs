@@ -63,15 +63,10 @@ fn sysctl(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.trim().split_once('=').unwrap_or_default();
     let parts: Vec<&str> = name.split('.').collect();
     match parts[..] {
-        [
-            "net",
-            family @ ("ipv4" | "ipv6" | "mpls"),
-            group,
-            interface,
-            parameter,
-        ] if is_word(group)
-            && is_word(parameter)
-            && interface.eq_ignore_ascii_case(NAME_PLACEHOLDER) =>
+        ["net", family @ ("ipv4" | "ipv6" | "mpls"), group, interface, parameter]
+            if is_word(group)
+                && is_word(parameter)
+                && interface.eq_ignore_ascii_case(NAME_PLACEHOLDER) =>
         {
             let path = format!("{family}/{group}/{NAME_PLACEHOLDER}/{parameter}");
             Ok((path, value.to_owned()))
@@ -96,11 +91,7 @@ mod tests {
             (NAME_OPTION, "all", false),
             (NAME_OPTION, "../x", false),
             (NAME_OPTION, "a-name-of-16-bytes", false),
-            (
-                SYSCTLS_OPTION,
-                "net.ipv4.conf.IFNAME.a=1,net.ipv6.neigh.ifname.b=2",
-                true,
-            ),
+            (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.a=1,net.ipv6.neigh.ifname.b=2", true),
             (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.a", false),
             (SYSCTLS_OPTION, "net.ipv4.conf.all.forwarding=1", false),
             (SYSCTLS_OPTION, "net.ipv4.conf.IFNAME.a/b=1", false),

@@ -164,15 +164,9 @@ mod tests {
     fn socket_addresses_are_parsed_from_proc() {
         let native = |address: Ipv4Addr| format!("{:08X}", u32::from_ne_bytes(address.octets()));
         let text = format!("{}:1F90", native(Ipv4Addr::LOCALHOST));
-        assert_eq!(
-            socket_address(&text),
-            Some((Ipv4Addr::LOCALHOST.into(), 8080))
-        );
+        assert_eq!(socket_address(&text), Some((Ipv4Addr::LOCALHOST.into(), 8080)));
         let any = format!("{}:0035", "0".repeat(32));
-        assert_eq!(
-            socket_address(&any),
-            Some((Ipv6Addr::UNSPECIFIED.into(), 53))
-        );
+        assert_eq!(socket_address(&any), Some((Ipv6Addr::UNSPECIFIED.into(), 53)));
         for text in ["", "0100007F", "0100007F:x", "01:0035", "é00007F:0035"] {
             assert_eq!(socket_address(text), None, "{text}");
         }
@@ -182,10 +176,8 @@ mod tests {
     fn listening_program_is_found_by_port() {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("0.0.0.0:0").unwrap();
-        let (tcp_port, udp_port) = (
-            tcp.local_addr().unwrap().port(),
-            udp.local_addr().unwrap().port(),
-        );
+        let (tcp_port, udp_port) =
+            (tcp.local_addr().unwrap().port(), udp.local_addr().unwrap().port());
         let listeners = Listeners::read();
         let at = |address: &str| {
             let address = address.parse().ok();

@@ -67,10 +67,9 @@ impl LocalSubnets {
     ) -> Result<bool, Error> {
         let (has, requested): (_, &[AddressPool]) = match purpose {
             SubnetPurpose::Outbound => (!self.outbound.is_empty(), &[]),
-            SubnetPurpose::Network(network) => (
-                self.networks.contains_key(&network.id),
-                network.spec.pools.as_slice(),
-            ),
+            SubnetPurpose::Network(network) => {
+                (self.networks.contains_key(&network.id), network.spec.pools.as_slice())
+            }
         };
         if has {
             return Ok(false);
@@ -117,8 +116,7 @@ impl LocalSubnets {
         self.networks.retain(|network, _| is_used(Some(*network)));
         self.outbound.retain(|_| is_used(None));
         let used: Vec<IpNet> = self.all().collect();
-        self.macs
-            .retain(|address, _| used.iter().any(|subnet| subnet.contains(address)));
+        self.macs.retain(|address, _| used.iter().any(|subnet| subnet.contains(address)));
         before != count(self)
     }
 
@@ -133,9 +131,7 @@ impl LocalSubnets {
         let mut given = Vec::new();
         let mut mac = chosen.mac;
         for is_ipv4 in [true, false] {
-            let of_family = subnets
-                .iter()
-                .filter(|one| one.gateway.is_ipv4() == is_ipv4);
+            let of_family = subnets.iter().filter(|one| one.gateway.is_ipv4() == is_ipv4);
             let of_family: Vec<LocalSubnet> = of_family.copied().collect();
             let (subnet, address) = match chosen.ips.iter().find(|one| one.is_ipv4() == is_ipv4) {
                 Some(address) => (check_chosen(&of_family, *address, taken)?, *address),
@@ -145,8 +141,7 @@ impl LocalSubnets {
                     found.ok_or(Error::Exhausted(subnets[0].subnet))?
                 }
             };
-            self.macs
-                .insert(address, *mac.get_or_insert(endpoint_mac(address)));
+            self.macs.insert(address, *mac.get_or_insert(endpoint_mac(address)));
             let length = subnet.subnet.prefix_len();
             let address = IpNet::new(address, length).expect("the length is that of its subnet");
             given.push((subnet, address));
@@ -244,11 +239,7 @@ fn net4(address: Ipv4Addr, length: u8) -> IpNet {
 }
 
 fn subnet_of(subnet: IpNet) -> LocalSubnet {
-    LocalSubnet {
-        subnet,
-        range: subnet,
-        gateway: first_host(subnet),
-    }
+    LocalSubnet { subnet, range: subnet, gateway: first_host(subnet) }
 }
 
 fn requested_subnet(pool: &AddressPool) -> LocalSubnet {
@@ -284,8 +275,7 @@ fn hosts(subnet: &LocalSubnet) -> impl Iterator<Item = IpAddr> {
         IpNet::V4(range) => Ipv4AddrRange::new(range.network(), range.broadcast()).into(),
         IpNet::V6(range) => Ipv6AddrRange::new(range.network(), range.broadcast()).into(),
     };
-    all.take(TRIES_MAX)
-        .filter(|address| is_host(&subnet.subnet, address))
+    all.take(TRIES_MAX).filter(|address| is_host(&subnet.subnet, address))
 }
 
 #[cfg(test)]

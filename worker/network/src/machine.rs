@@ -114,8 +114,7 @@ impl KernelNetwork {
         if !tunnel::is_tunnel_address(address) {
             return Ok(None);
         }
-        self.index(&LinkName::existing(crate::wireguard::DEVICE))
-            .map(Some)
+        self.index(&LinkName::existing(crate::wireguard::DEVICE)).map(Some)
     }
 
     /// Returns the MTU of the route to an address, if it has one.
@@ -124,18 +123,13 @@ impl KernelNetwork {
         let RouteNetlinkMessage::NewRoute(route) = route else {
             return None;
         };
-        route
-            .attributes
-            .iter()
-            .find_map(|attribute| match attribute {
-                RouteAttribute::Metrics(metrics) => {
-                    metrics.iter().find_map(|metric| match metric {
-                        RouteMetric::Mtu(mtu) => Some(*mtu),
-                        _ => None,
-                    })
-                }
+        route.attributes.iter().find_map(|attribute| match attribute {
+            RouteAttribute::Metrics(metrics) => metrics.iter().find_map(|metric| match metric {
+                RouteMetric::Mtu(mtu) => Some(*mtu),
                 _ => None,
-            })
+            }),
+            _ => None,
+        })
     }
 
     fn run(&mut self, steps: Vec<Step<'_>>, refusals: &mut Vec<FailedChange>) -> io::Result<()> {
@@ -143,10 +137,7 @@ impl KernelNetwork {
         for (at, errno) in self.socket.execute(&requests)? {
             let step = &steps[at];
             if !step.passes.contains(&errno) {
-                refusals.push(FailedChange {
-                    change: step.change.clone(),
-                    errno,
-                });
+                refusals.push(FailedChange { change: step.change.clone(), errno });
             }
         }
         Ok(())
@@ -168,11 +159,7 @@ impl KernelNetwork {
         for change in changes {
             if let Change::DeleteLink(name) = change {
                 let request = message::delete_link(name);
-                steps.push(Step {
-                    request,
-                    change,
-                    passes: &[Errno::NODEV],
-                });
+                steps.push(Step { request, change, passes: &[Errno::NODEV] });
                 self.indices.remove(name);
             }
         }
@@ -194,20 +181,13 @@ impl KernelNetwork {
                 _ => Ok(None),
             };
             let Ok(device) = device else {
-                refusals.push(FailedChange {
-                    change: change.clone(),
-                    errno: Errno::NODEV,
-                });
+                refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 continue;
             };
             if let Some(request) = message::add_link(name, &link.kind, device) {
                 // If the link was created meanwhile, it is configured below and checked in the next
                 // pass.
-                steps.push(Step {
-                    request,
-                    change,
-                    passes: &[Errno::EXIST],
-                });
+                steps.push(Step { request, change, passes: &[Errno::EXIST] });
                 self.indices.remove(name);
             }
         }
@@ -222,16 +202,7 @@ impl KernelNetwork {
     ) -> io::Result<()> {
         let mut steps = Vec::new();
         for change in changes {
-            let Change::AddLink(
-                name,
-                Link {
-                    kind: LinkKind::Veth,
-                    mtu,
-                    port,
-                    ..
-                },
-            ) = change
-            else {
+            let Change::AddLink(name, Link { kind: LinkKind::Veth, mtu, port, .. }) = change else {
                 continue;
             };
             let bridge = port.as_ref().map(|port| self.index(&port.bridge));
@@ -244,18 +215,11 @@ impl KernelNetwork {
                         namespace: inside.namespace.as_fd(),
                     };
                     let request = message::add_veth(name, bridge, &inner);
-                    steps.push(Step {
-                        request,
-                        change,
-                        passes: &[Errno::EXIST],
-                    });
+                    steps.push(Step { request, change, passes: &[Errno::EXIST] });
                 }
                 (None, _) | (Some(_), None | Some(Err(_))) => {
                     let change = change.clone();
-                    refusals.push(FailedChange {
-                        change,
-                        errno: Errno::NODEV,
-                    });
+                    refusals.push(FailedChange { change, errno: Errno::NODEV });
                 }
             }
             self.indices.remove(name);
@@ -276,29 +240,17 @@ impl KernelNetwork {
                 Change::SetLink(name, link) => (name, link, link.kind == LinkKind::Tap),
                 _ => continue,
             };
-            let step = |request| Step {
-                request,
-                change,
-                passes: &[],
-            };
+            let step = |request| Step { request, change, passes: &[] };
             let Ok(index) = self.index(name) else {
-                refusals.push(FailedChange {
-                    change: change.clone(),
-                    errno: Errno::NODEV,
-                });
+                refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 continue;
             };
             if is_new {
-                self.parameters
-                    .protect(name, link.kind == LinkKind::Bridge)?;
+                self.parameters.protect(name, link.kind == LinkKind::Bridge)?;
                 let request = message::no_own_addresses(index);
                 // Kernels without IPv6 reject the request.
                 let passes = &[Errno::AFNOSUPPORT, Errno::OPNOTSUPP, Errno::INVAL];
-                steps.push(Step {
-                    request,
-                    change,
-                    passes,
-                });
+                steps.push(Step { request, change, passes });
             }
             let mut attributes = vec![LinkAttribute::Mtu(link.mtu)];
             attributes.extend(link.mac.map(|mac| LinkAttribute::Address(mac.to_vec())));
@@ -345,10 +297,7 @@ impl KernelNetwork {
             };
             let (Ok(index), Ok(device)) = (self.index(name), device) else {
                 if passes.is_empty() {
-                    refusals.push(FailedChange {
-                        change: change.clone(),
-                        errno: Errno::NODEV,
-                    });
+                    refusals.push(FailedChange { change: change.clone(), errno: Errno::NODEV });
                 }
                 continue;
             };
@@ -371,11 +320,7 @@ impl KernelNetwork {
                     message::add_neighbor(index, *address, *mac)
                 }
             };
-            steps.push(Step {
-                request,
-                change,
-                passes,
-            });
+            steps.push(Step { request, change, passes });
         }
         self.run(steps, refusals)
     }

@@ -48,9 +48,7 @@ pub(crate) fn read(
         }
     }
     let files = RESOLVERS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    machine
-        .subnets
-        .extend(files.iter().flat_map(|it| servers(it)));
+    machine.subnets.extend(files.iter().flat_map(|it| servers(it)));
     machine.limit();
     Ok(machine)
 }

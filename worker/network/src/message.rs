@@ -72,13 +72,8 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
         LinkAttribute::IfName(name.as_str().to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]),
     ];
-    message
-        .attributes
-        .extend((!name.is_ours()).then_some(NAMED));
-    Some(Request {
-        message: RouteNetlinkMessage::NewLink(message),
-        flags: CREATE,
-    })
+    message.attributes.extend((!name.is_ours()).then_some(NAMED));
+    Some(Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE })
 }
 
 /// An interface in a container's namespace; `outer` is the host side.
@@ -120,10 +115,7 @@ pub(crate) fn add_veth(outer: &LinkName, bridge: u32, inner: &ContainerInterface
             LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
         ]),
     ]);
-    Request {
-        message: RouteNetlinkMessage::NewLink(message),
-        flags: CREATE,
-    }
+    Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE }
 }
 
 /// Creates an interface of a container on a device of the node.
@@ -137,19 +129,13 @@ pub(crate) fn add_on_device(
     message.attributes = inner.attributes();
     if kind == InfoKind::IpVlan {
         // An ipvlan interface uses the MAC address of its parent.
-        message
-            .attributes
-            .retain(|attribute| !matches!(attribute, LinkAttribute::Address(_)));
+        message.attributes.retain(|attribute| !matches!(attribute, LinkAttribute::Address(_)));
     }
     message.attributes.push(LinkAttribute::Link(parent));
-    message.attributes.push(LinkAttribute::LinkInfo(vec![
-        LinkInfo::Kind(kind),
-        LinkInfo::Data(data),
-    ]));
-    Request {
-        message: RouteNetlinkMessage::NewLink(message),
-        flags: CREATE,
-    }
+    message
+        .attributes
+        .push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]));
+    Request { message: RouteNetlinkMessage::NewLink(message), flags: CREATE }
 }
 
 /// Disables automatic IPv6 addresses. Fails without IPv6.
@@ -165,17 +151,10 @@ pub(crate) fn set_link(index: u32, attributes: Vec<LinkAttribute>, is_up: Option
     message.header.index = index;
     if let Some(is_up) = is_up {
         message.header.change_mask = LinkFlags::Up;
-        message.header.flags = if is_up {
-            LinkFlags::Up
-        } else {
-            LinkFlags::empty()
-        };
+        message.header.flags = if is_up { LinkFlags::Up } else { LinkFlags::empty() };
     }
     message.attributes = attributes;
-    Request {
-        message: RouteNetlinkMessage::SetLink(message),
-        flags: 0,
-    }
+    Request { message: RouteNetlinkMessage::SetLink(message), flags: 0 }
 }
 
 /// Configures a link as port of its bridge.
@@ -195,10 +174,7 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
         LinkInfo::PortKind(InfoPortKind::Bridge),
         LinkInfo::PortData(InfoPortData::BridgePort(flags)),
     ])];
-    Request {
-        message: RouteNetlinkMessage::NewLink(message),
-        flags: 0,
-    }
+    Request { message: RouteNetlinkMessage::NewLink(message), flags: 0 }
 }
 
 /// Group of the links to delete. Unused by others: the number consists of the letters "swrm".
@@ -223,19 +199,13 @@ pub(crate) fn mark_link(name: &LinkName) -> Request {
 pub(crate) fn delete_marked_links() -> Request {
     let mut message = LinkMessage::default();
     message.attributes = vec![MARKED];
-    Request {
-        message: RouteNetlinkMessage::DelLink(message),
-        flags: 0,
-    }
+    Request { message: RouteNetlinkMessage::DelLink(message), flags: 0 }
 }
 
 pub(crate) fn delete_link(name: &LinkName) -> Request {
     let mut message = LinkMessage::default();
     message.attributes = vec![LinkAttribute::IfName(name.as_str().to_owned())];
-    Request {
-        message: RouteNetlinkMessage::DelLink(message),
-        flags: 0,
-    }
+    Request { message: RouteNetlinkMessage::DelLink(message), flags: 0 }
 }
 
 pub(crate) fn add_address(index: u32, address: IpNet) -> Request {
@@ -246,10 +216,7 @@ pub(crate) fn add_address(index: u32, address: IpNet) -> Request {
 }
 
 pub(crate) fn delete_address(index: u32, address: IpNet) -> Request {
-    Request {
-        message: RouteNetlinkMessage::DelAddress(address_message(index, address)),
-        flags: 0,
-    }
+    Request { message: RouteNetlinkMessage::DelAddress(address_message(index, address)), flags: 0 }
 }
 
 fn address_message(index: u32, address: IpNet) -> AddressMessage {
@@ -257,23 +224,17 @@ fn address_message(index: u32, address: IpNet) -> AddressMessage {
     message.header.index = index;
     message.header.family = family(address.addr());
     message.header.prefix_len = address.prefix_len();
-    message.attributes = vec![
-        AddressAttribute::Local(address.addr()),
-        AddressAttribute::Address(address.addr()),
-    ];
+    message.attributes =
+        vec![AddressAttribute::Local(address.addr()), AddressAttribute::Address(address.addr())];
     match address {
         IpNet::V4(address) if address.prefix_len() < 31 => {
-            message
-                .attributes
-                .push(AddressAttribute::Broadcast(address.broadcast()));
+            message.attributes.push(AddressAttribute::Broadcast(address.broadcast()));
         }
         IpNet::V4(_) => {}
         // The allocator guarantees unique addresses.
         IpNet::V6(_) => {
             message.header.flags = AddressHeaderFlags::Nodad;
-            message
-                .attributes
-                .push(AddressAttribute::Flags(AddressFlags::Nodad));
+            message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
         }
     }
     message
@@ -335,9 +296,7 @@ fn forwarding(
 pub(crate) fn add_neighbor(index: u32, address: IpAddr, mac: Mac) -> Request {
     let mut message = neighbor(index, address);
     message.header.state = NeighbourState::Permanent;
-    message
-        .attributes
-        .push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
+    message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
     neighbor_request(message, true)
 }
 
@@ -355,15 +314,9 @@ fn neighbor(index: u32, address: IpAddr) -> NeighbourMessage {
 
 fn neighbor_request(message: NeighbourMessage, is_added: bool) -> Request {
     if is_added {
-        Request {
-            message: RouteNetlinkMessage::NewNeighbour(message),
-            flags: PUT,
-        }
+        Request { message: RouteNetlinkMessage::NewNeighbour(message), flags: PUT }
     } else {
-        Request {
-            message: RouteNetlinkMessage::DelNeighbour(message),
-            flags: 0,
-        }
+        Request { message: RouteNetlinkMessage::DelNeighbour(message), flags: 0 }
     }
 }
 
@@ -381,17 +334,10 @@ pub(crate) fn add_route(index: u32, destination: IpNet, gateway: Option<IpAddr>)
     };
     message.attributes.push(RouteAttribute::Oif(index));
     if destination.prefix_len() > 0 {
-        message
-            .attributes
-            .push(RouteAttribute::Destination(destination.network().into()));
+        message.attributes.push(RouteAttribute::Destination(destination.network().into()));
     }
-    message
-        .attributes
-        .extend(gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
-    Request {
-        message: RouteNetlinkMessage::NewRoute(message),
-        flags: PUT,
-    }
+    message.attributes.extend(gateway.map(|gateway| RouteAttribute::Gateway(gateway.into())));
+    Request { message: RouteNetlinkMessage::NewRoute(message), flags: PUT }
 }
 
 /// Replaces the route that the kernel has created for an address, with one that has this MTU.

@@ -85,18 +85,8 @@ impl NetworkHandle {
         });
         let thread = thread.map_err(Error::kernel("start the network's thread"))?;
         let thread = Mutex::new(Some(thread));
-        let shared = Shared {
-            commands,
-            view,
-            wake,
-            counters,
-            published,
-            thread,
-            finished,
-        };
-        Ok(Self {
-            shared: Arc::new(shared),
-        })
+        let shared = Shared { commands, view, wake, counters, published, thread, finished };
+        Ok(Self { shared: Arc::new(shared) })
     }
 
     /// Waits until the thread ends, which only happens after the last handle was dropped. The result
@@ -129,18 +119,12 @@ impl NetworkHandle {
     /// If a resource is not available. [`Error::UnknownNetwork`] can be temporary.
     pub async fn reserve(&self, task: TaskId, request: NetworkRequest) -> Result<Sandbox, Error> {
         self.wait_for_networks(&request.attachments).await;
-        self.request(|reply| Command::Reserve {
-            task,
-            request,
-            reply,
-        })
-        .await
+        self.request(|reply| Command::Reserve { task, request, reply }).await
     }
 
     /// Attaches the container with the init process `pid` to its reserved networks. Idempotent.
     pub async fn attach(&self, task: TaskId, pid: u32) -> Result<(), Error> {
-        self.request(|reply| Command::Attach { task, pid, reply })
-            .await
+        self.request(|reply| Command::Attach { task, pid, reply }).await
     }
 
     /// Attaches a running container to its new networks and detaches it from removed ones.
@@ -154,12 +138,7 @@ impl NetworkHandle {
         request: NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
         self.wait_for_networks(&request.attachments).await;
-        self.request(|reply| Command::Adjust {
-            task,
-            request,
-            reply,
-        })
-        .await
+        self.request(|reply| Command::Adjust { task, request, reply }).await
     }
 
     /// Waits until all of these networks are known. After the timeout the request itself reports
@@ -194,8 +173,7 @@ impl NetworkHandle {
     /// # Errors
     /// If the name or a subnet is in use.
     pub async fn create_network(&self, network: Network) -> Result<(), Error> {
-        self.request(|reply| Command::CreateNetwork { network, reply })
-            .await
+        self.request(|reply| Command::CreateNetwork { network, reply }).await
     }
 
     /// Removes a network that belongs to this node only. Idempotent.
@@ -203,8 +181,7 @@ impl NetworkHandle {
     /// # Errors
     /// If a container is attached to it.
     pub async fn remove_network(&self, id: NetworkId) -> Result<(), Error> {
-        self.request(|reply| Command::RemoveNetwork { id, reply })
-            .await
+        self.request(|reply| Command::RemoveNetwork { id, reply }).await
     }
 
     /// Networks that belong to this node only.
@@ -292,11 +269,7 @@ impl Drop for Shared {
         let (closed, _) = mpsc::channel(1);
         drop(std::mem::replace(&mut self.commands, closed));
         self.wake();
-        let thread = self
-            .thread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
             // `ended` reports a panic.
             let _ = thread.join();

@@ -34,10 +34,7 @@ impl NetworkFiles {
                 all.insert(network.id, Arc::new(network));
             }
         }
-        Ok(Self {
-            dir: dir.to_owned(),
-            all,
-        })
+        Ok(Self { dir: dir.to_owned(), all })
     }
 
     pub(crate) fn all(&self) -> &NodeOnlyNetworks {
@@ -46,10 +43,7 @@ impl NetworkFiles {
 
     /// The subnets of all networks, whether or not they are in use.
     pub(crate) fn subnets(&self) -> impl Iterator<Item = IpNet> {
-        let networks = self
-            .all
-            .values()
-            .filter(|network| !network.spec.config_only);
+        let networks = self.all.values().filter(|network| !network.spec.config_only);
         let pools = networks.flat_map(|network| &network.spec.pools);
         pools.map(|pool| pool.subnet)
     }
@@ -57,8 +51,7 @@ impl NetworkFiles {
     pub(crate) fn put(&mut self, network: Network) -> Result<Arc<Network>, Error> {
         let path = self.path(network.id);
         let text = serde_json::to_vec(&network).map_err(std::io::Error::other);
-        text.and_then(|text| files::replace(&path, &text))
-            .map_err(failed_to("write", &path))?;
+        text.and_then(|text| files::replace(&path, &text)).map_err(failed_to("write", &path))?;
         let network = Arc::new(network);
         self.all.insert(network.id, Arc::clone(&network));
         Ok(network)

@@ -47,15 +47,10 @@ pub fn machine_subnets() -> io::Result<Vec<IpNet>> {
 /// Reads the complete state.
 pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
     let links = links(socket)?;
-    let names: BTreeMap<u32, LinkName> = links
-        .iter()
-        .map(|(index, name, _)| (*index, name.clone()))
-        .collect();
+    let names: BTreeMap<u32, LinkName> =
+        links.iter().map(|(index, name, _)| (*index, name.clone())).collect();
     let mut observed = Observed {
-        indices: links
-            .iter()
-            .map(|(index, name, _)| (name.clone(), *index))
-            .collect(),
+        indices: links.iter().map(|(index, name, _)| (name.clone(), *index)).collect(),
         ..Observed::default()
     };
     let mut mtus = BTreeMap::new();
@@ -99,21 +94,16 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
 /// Index, name and attributes of every link.
 pub(crate) fn links(socket: &mut Socket) -> io::Result<Vec<(u32, LinkName, LinkMessage)>> {
     let mut request = LinkMessage::default();
-    request
-        .attributes
-        .push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    request.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
     let mut links = Vec::new();
     for response in socket.dump(RouteNetlinkMessage::GetLink(request))? {
         let RouteNetlinkMessage::NewLink(message) = response else {
             continue;
         };
-        let name = message
-            .attributes
-            .iter()
-            .find_map(|attribute| match attribute {
-                LinkAttribute::IfName(name) => Some(LinkName::existing(name)),
-                _ => None,
-            });
+        let name = message.attributes.iter().find_map(|attribute| match attribute {
+            LinkAttribute::IfName(name) => Some(LinkName::existing(name)),
+            _ => None,
+        });
         if let Some(name) = name {
             links.push((message.header.index, name, message));
         }
@@ -124,12 +114,8 @@ pub(crate) fn links(socket: &mut Socket) -> io::Result<Vec<(u32, LinkName, LinkM
 /// Returns the index of a link.
 pub(crate) fn index_of(socket: &mut Socket, name: &LinkName) -> io::Result<u32> {
     let mut request = LinkMessage::default();
-    request
-        .attributes
-        .push(LinkAttribute::IfName(name.as_str().to_owned()));
-    request
-        .attributes
-        .push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    request.attributes.push(LinkAttribute::IfName(name.as_str().to_owned()));
+    request.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
     match socket.get(RouteNetlinkMessage::GetLink(request))? {
         RouteNetlinkMessage::NewLink(link) => Ok(link.header.index),
         other => Err(io::Error::other(format!("unexpected response {other:?}"))),
@@ -271,12 +257,7 @@ fn observe_forwarding(
         let Some(name) = own.get(&message.header.ifindex) else {
             continue;
         };
-        let Entry {
-            mac: Some(mac),
-            destination,
-            has_bridge,
-        } = Entry::of(&message)
-        else {
+        let Entry { mac: Some(mac), destination, has_bridge } = Entry::of(&message) else {
             continue;
         };
         if has_bridge {
@@ -324,11 +305,7 @@ struct Entry {
 
 impl Entry {
     fn of(message: &NeighbourMessage) -> Self {
-        let mut entry = Self {
-            mac: None,
-            destination: None,
-            has_bridge: false,
-        };
+        let mut entry = Self { mac: None, destination: None, has_bridge: false };
         for attribute in &message.attributes {
             match attribute {
                 NeighbourAttribute::LinkLayerAddress(mac) => {
@@ -354,8 +331,7 @@ impl Entry {
 
 fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Added by the kernel.

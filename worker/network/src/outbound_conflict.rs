@@ -33,10 +33,9 @@ mod tests {
     fn later_networks_of_the_machine_are_found() {
         let net = |text: &str| text.parse::<IpNet>().unwrap();
         let mut observed = Observed::default();
-        for (link, address) in [
-            (LinkName::ingress(), "10.8.0.1/16"),
-            (LinkName::outbound(), "172.18.0.1/16"),
-        ] {
+        for (link, address) in
+            [(LinkName::ingress(), "10.8.0.1/16"), (LinkName::outbound(), "172.18.0.1/16")]
+        {
             observed.state.addresses.insert((link, net(address)));
         }
         for (used, expected) in [

@@ -43,17 +43,9 @@ impl PathMtu {
     pub(crate) fn open() -> Self {
         // A raw socket sees the IP header only for IPv4.
         let skip_header = SockFilter::new(LOAD_IPV4_HEADER_LENGTH, 0, 0, 0);
-        let ipv4 = watch(
-            Domain::IPV4,
-            Protocol::ICMPV4,
-            Some(skip_header),
-            TOO_BIG_V4,
-        );
+        let ipv4 = watch(Domain::IPV4, Protocol::ICMPV4, Some(skip_header), TOO_BIG_V4);
         let ipv6 = watch(Domain::IPV6, Protocol::ICMPV6, None, TOO_BIG_V6);
-        Self {
-            answers: ipv4.into_iter().chain(ipv6).collect(),
-            ..Self::default()
-        }
+        Self { answers: ipv4.into_iter().chain(ipv6).collect(), ..Self::default() }
     }
 
     /// Discards the answers. Returns whether there were any.

@@ -51,8 +51,7 @@ impl Published {
 
     pub(crate) fn add_sandboxes(&self, added: &[&Sandbox]) {
         let added = added.iter().map(|one| (one.task, (*one).clone()));
-        self.sandboxes
-            .send_modify(|known| Arc::make_mut(known).extend(added));
+        self.sandboxes.send_modify(|known| Arc::make_mut(known).extend(added));
     }
 
     /// Publishes the running containers if they have changed.

@@ -127,16 +127,12 @@ impl Reconciler {
             let mut flushing = Vec::new();
             loop {
                 match self.commands.try_recv() {
-                    Ok(Command::Reserve {
-                        task,
-                        request,
-                        reply,
-                    }) => response(reply, self.reserve(task, request)),
-                    Ok(Command::Adjust {
-                        task,
-                        request,
-                        reply,
-                    }) => response(reply, self.adjust(task, &request)),
+                    Ok(Command::Reserve { task, request, reply }) => {
+                        response(reply, self.reserve(task, request))
+                    }
+                    Ok(Command::Adjust { task, request, reply }) => {
+                        response(reply, self.adjust(task, &request))
+                    }
                     Ok(Command::CreateNetwork { network, reply }) => {
                         response(reply, self.create_network(network));
                     }
@@ -308,8 +304,7 @@ impl Reconciler {
         };
         if let Err(error) = protected {
             let error = failure::chain(&error);
-            self.journal
-                .filter_failed(format!("host firewall: {error}"));
+            self.journal.filter_failed(format!("host firewall: {error}"));
         }
         let mut desired = desired(self.inputs(view, &sandboxes));
         desired.keep_bridge_macs(links);
@@ -321,8 +316,7 @@ impl Reconciler {
         if let Err(error) = self.filter.sources.limit(&desired.policy) {
             self.schedule.pass_soon();
             let error = failure::chain(&error);
-            self.journal
-                .filter_failed(format!("source addresses of containers: {error}"));
+            self.journal.filter_failed(format!("source addresses of containers: {error}"));
         }
         desired
     }

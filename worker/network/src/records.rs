@@ -95,12 +95,7 @@ impl Records {
         }
         let subnets = read(&dir.join("subnets.json")).unwrap_or_default();
         let processes = all.values().filter_map(|it| open_process(it)).collect();
-        Ok(Self {
-            dir,
-            all,
-            processes,
-            subnets,
-        })
+        Ok(Self { dir, all, processes, subnets })
     }
 
     pub(crate) fn all(&self) -> &BTreeMap<TaskId, Arc<Record>> {
@@ -122,9 +117,8 @@ impl Records {
     /// The records of running containers.
     pub(crate) fn running(&self) -> Vec<Arc<Record>> {
         let processes = self.processes.values();
-        let mut processes: Vec<PollFd<'_>> = processes
-            .map(|process| PollFd::new(process, PollFlags::IN))
-            .collect();
+        let mut processes: Vec<PollFd<'_>> =
+            processes.map(|process| PollFd::new(process, PollFlags::IN)).collect();
         // Without a result all containers count as running until the next call.
         let _ = poll(&mut processes, Some(&Timespec::default()));
         let running = self.processes.keys().zip(&processes);
@@ -158,8 +152,7 @@ fn open_process(record: &Record) -> Option<(TaskId, OwnedFd)> {
 /// A crash of the machine also ends its containers.
 fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
     let text = serde_json::to_vec(value).map_err(std::io::Error::other);
-    text.and_then(|text| files::replace_volatile(path, &text))
-        .map_err(failed_to("write", path))
+    text.and_then(|text| files::replace_volatile(path, &text)).map_err(failed_to("write", path))
 }
 
 #[cfg(test)]
@@ -177,11 +170,7 @@ mod tests {
             let expected = (count("sandboxes"), count("networks"));
             let records = Records::open(&dir).unwrap();
             let networks = crate::network_files::NetworkFiles::open(&dir.join("networks")).unwrap();
-            assert_eq!(
-                (records.all.len(), networks.all().len()),
-                expected,
-                "{version}"
-            );
+            assert_eq!((records.all.len(), networks.all().len()), expected, "{version}");
             assert!(read::<LocalSubnets>(&dir.join("subnets.json")).is_some());
         }
     }
@@ -191,16 +180,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut records = Records::open(dir.path()).unwrap();
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let record = Record {
-            sandbox: Sandbox::new(TaskId::from_number(1), vec![]),
-            process: None,
-        };
+        let record =
+            Record { sandbox: Sandbox::new(TaskId::from_number(1), vec![]), process: None };
         records.put(record.clone()).unwrap();
         assert_eq!(records.running(), [], "the container does not exist yet");
-        let record = Record {
-            process: Process::of(child.id()),
-            ..record
-        };
+        let record = Record { process: Process::of(child.id()), ..record };
         records.put(record.clone()).unwrap();
         assert_eq!(records.running(), [Arc::new(record.clone())]);
         let reopened = Records::open(dir.path()).unwrap();

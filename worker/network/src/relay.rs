@@ -38,18 +38,11 @@ struct Permits {
 
 impl Permits {
     fn new(count: usize) -> Self {
-        Self {
-            local: Arc::new(Semaphore::new(count)),
-            remote: Arc::new(Semaphore::new(count)),
-        }
+        Self { local: Arc::new(Semaphore::new(count)), remote: Arc::new(Semaphore::new(count)) }
     }
 
     fn take(&self, client: IpAddr) -> Option<OwnedSemaphorePermit> {
-        let free = if client.is_loopback() {
-            &self.local
-        } else {
-            &self.remote
-        };
+        let free = if client.is_loopback() { &self.local } else { &self.remote };
         Arc::clone(free).try_acquire_owned().ok()
     }
 }
@@ -85,14 +78,8 @@ impl RelayThread {
         rustix::net::listen(&socket, BACKLOG)?;
         let _context = self.runtime.enter();
         let listener = TcpListener::from_std(listener)?;
-        let task = self
-            .runtime
-            .spawn(accept(listener, server, self.permits.clone()));
-        Ok(Relay {
-            server,
-            socket,
-            task,
-        })
+        let task = self.runtime.spawn(accept(listener, server, self.permits.clone()));
+        Ok(Relay { server, socket, task })
     }
 }
 

@@ -69,9 +69,7 @@ impl RelayedPorts {
             wanted.extend(self.targets(record, Instant::now()));
         }
         self.relays.retain(|port, relay| {
-            wanted
-                .get(port)
-                .is_some_and(|target| target.server == relay.server)
+            wanted.get(port).is_some_and(|target| target.server == relay.server)
         });
         for (port, target) in &wanted {
             if let Err(error) = self.start(*port, target.server, reserved) {
@@ -95,21 +93,17 @@ impl RelayedPorts {
 
     fn targets(&mut self, record: &Record, now: Instant) -> Vec<(Frontend, Target)> {
         let ports = record.sandbox.host_ports.iter();
-        let ports: Vec<_> = ports
-            .filter_map(|port| Some((frontend(port)?, port.target_port)))
-            .collect();
+        let ports: Vec<_> =
+            ports.filter_map(|port| Some((frontend(port)?, port.target_port))).collect();
         let Some(process) = record.process.filter(|_| !ports.is_empty()) else {
             return Vec::new();
         };
-        let servers = self
-            .containers
-            .entry(record.sandbox.task)
-            .or_insert_with(|| Servers {
-                sockets: Vec::new(),
-                known_since: now,
-                poll_at: now,
-                is_incomplete: true,
-            });
+        let servers = self.containers.entry(record.sandbox.task).or_insert_with(|| Servers {
+            sockets: Vec::new(),
+            known_since: now,
+            poll_at: now,
+            is_incomplete: true,
+        });
         if servers.poll_at <= now {
             // The connections of a server that stops listening must be able to finish.
             let found = tcp_listeners_of(process.pid);
@@ -156,10 +150,7 @@ fn frontend(port: &PublishedPort) -> Option<Frontend> {
     let address = port.host_ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into());
     let is_relayed =
         port.protocol == Protocol::Tcp && address.is_ipv6() && port.interface.is_empty();
-    let port = Some(Port {
-        protocol: nft::Protocol::Tcp,
-        number: port.published_port,
-    });
+    let port = Some(Port { protocol: nft::Protocol::Tcp, number: port.published_port });
     is_relayed.then_some(Frontend { address, port })
 }
 
@@ -167,9 +158,7 @@ fn frontend(port: &PublishedPort) -> Option<Frontend> {
 fn target(sockets: &[SocketAddr], addresses: &[IpAddr], port: u16) -> Option<Target> {
     let listens = |address: &IpAddr| {
         let all = types::network::unspecified(*address);
-        [*address, all]
-            .into_iter()
-            .any(|ip| sockets.contains(&SocketAddr::new(ip, port)))
+        [*address, all].into_iter().any(|ip| sockets.contains(&SocketAddr::new(ip, port)))
     };
     let served: Vec<IpAddr> = addresses.iter().copied().filter(listens).collect();
     let address = served.iter().copied().min_by_key(IpAddr::is_ipv6)?;
@@ -193,10 +182,8 @@ mod tests {
             ("[::]:80", Some(("[fd00::2]:80", false))),
             ("127.0.0.1:80 0.0.0.0:81", None),
         ] {
-            let parsed: Vec<SocketAddr> = sockets
-                .split(' ')
-                .map(|text| text.parse().unwrap())
-                .collect();
+            let parsed: Vec<SocketAddr> =
+                sockets.split(' ').map(|text| text.parse().unwrap()).collect();
             let expected = expected.map(|(server, is_ipv4_only)| Target {
                 server: server.parse().unwrap(),
                 is_ipv4_only,

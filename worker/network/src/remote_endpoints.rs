@@ -55,11 +55,7 @@ pub(crate) fn remote_endpoints(
         }));
     }
     for serves in [false, true] {
-        let tasks = view
-            .endpoints
-            .tasks
-            .values()
-            .filter(|task| task.serving == serves);
+        let tasks = view.endpoints.tasks.values().filter(|task| task.serving == serves);
         for task in tasks.filter(|task| task.node != inputs.view.node) {
             let Some((local, remote, index)) = paths.get(&task.node) else {
                 continue;

@@ -39,13 +39,7 @@ impl NetworkRequest {
         attachments: Vec<NetworkAttachment>,
         host_ports: Vec<PublishedPort>,
     ) -> Self {
-        Self {
-            name,
-            attachments,
-            host_ports,
-            keeps_default_bridge: true,
-            ..Self::default()
-        }
+        Self { name, attachments, host_ports, keeps_default_bridge: true, ..Self::default() }
     }
 
     /// Adds the limits in the labels of a container. Invalid ones are older than their meaning, and have no

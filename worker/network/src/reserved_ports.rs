@@ -76,11 +76,7 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
     let Some(number) = port.port else {
         return Ok(None);
     };
-    let family = if port.address.is_ipv4() {
-        AddressFamily::INET
-    } else {
-        AddressFamily::INET6
-    };
+    let family = if port.address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let (kind, protocol) = match number.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
         Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
@@ -116,9 +112,8 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
 /// The program that uses a port.
 fn program_at(port: &Frontend) -> String {
     let address = Some(port.address);
-    let socket = port
-        .port
-        .and_then(|port| Listeners::read().at(noun(port.protocol), port.number, address));
+    let socket =
+        port.port.and_then(|port| Listeners::read().at(noun(port.protocol), port.number, address));
     let program = socket.and_then(program_of);
     program.unwrap_or_else(|| "a program that this daemon cannot see".to_owned())
 }
@@ -147,10 +142,7 @@ mod tests {
         let mut held = ReservedPorts::default();
         let conflicts = held.hold([port].iter());
         let own = format!("(pid {})", std::process::id());
-        assert!(
-            conflicts.len() == 1 && conflicts[0].1.ends_with(&own),
-            "{conflicts:?}"
-        );
+        assert!(conflicts.len() == 1 && conflicts[0].1.ends_with(&own), "{conflicts:?}");
         assert!(held.hold([port].iter()).is_empty(), "it conflicts once");
         assert!(!has(&held));
         drop(listener);
@@ -162,9 +154,6 @@ mod tests {
         .unwrap();
         std::net::TcpListener::bind(address).expect_err("it is held");
         held.hold([].iter());
-        eventually("its release", || {
-            Ok(std::net::TcpListener::bind(address).is_ok())
-        })
-        .unwrap();
+        eventually("its release", || Ok(std::net::TcpListener::bind(address).is_ok())).unwrap();
     }
 }

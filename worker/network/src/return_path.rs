@@ -37,15 +37,10 @@ pub(crate) fn install(
     let Some(ingress) = sandbox.ingress() else {
         return Ok((None, ReplyRoute::Direct));
     };
-    let proxy = ingress
-        .mesh_gateways
-        .iter()
-        .find_map(|gateway| match *gateway {
-            IpAddr::V4(real) => ingress
-                .proxy_address
-                .map(|shown| ProxyAddress { real, shown }),
-            IpAddr::V6(_) => None,
-        });
+    let proxy = ingress.mesh_gateways.iter().find_map(|gateway| match *gateway {
+        IpAddr::V4(real) => ingress.proxy_address.map(|shown| ProxyAddress { real, shown }),
+        IpAddr::V6(_) => None,
+    });
     let install = |hook| {
         let mut rules = ReturnPath::open(namespace.as_fd())?;
         rules.install(&ingress.name, &sandbox.outer_addresses(), proxy, hook)?;

@@ -126,9 +126,7 @@ impl Interface {
     pub fn named_addresses(&self, network_has_ipv6: bool) -> Vec<IpAddr> {
         let has_ipv6 = network_has_ipv6 && !self.is_ingress;
         let addresses = self.addresses.iter().map(IpNet::addr);
-        addresses
-            .filter(|address| has_ipv6 || address.is_ipv4())
-            .collect()
+        addresses.filter(|address| has_ipv6 || address.is_ipv4()).collect()
     }
 
     /// Its address of a family.
@@ -170,10 +168,7 @@ impl Sandbox {
 
     /// The addresses of [`Self::own_interface`].
     pub fn own_addresses(&self) -> Vec<IpAddr> {
-        let addresses = self
-            .own_interface()
-            .into_iter()
-            .flat_map(|one| &one.addresses);
+        let addresses = self.own_interface().into_iter().flat_map(|one| &one.addresses);
         addresses.map(IpNet::addr).collect()
     }
 
@@ -181,9 +176,7 @@ impl Sandbox {
     pub fn outer_addresses(&self) -> Vec<IpAddr> {
         let has_way_out = |one: &&Interface| !one.gateways.is_empty();
         let outer = self.interfaces.iter().find(has_way_out);
-        outer.map_or_else(Vec::new, |one| {
-            one.addresses.iter().map(IpNet::addr).collect()
-        })
+        outer.map_or_else(Vec::new, |one| one.addresses.iter().map(IpNet::addr).collect())
     }
 
     /// The address at which the container reaches its node, preferably IPv4: that of a bridge that
@@ -241,9 +234,7 @@ pub(crate) fn plan(
 ) -> Result<Sandbox, Error> {
     let mut interfaces = Vec::new();
     let in_order = [false, true].into_iter().flat_map(|is_ingress| {
-        attachments
-            .iter()
-            .filter(move |planned| planned.network.spec.ingress == is_ingress)
+        attachments.iter().filter(move |planned| planned.network.spec.ingress == is_ingress)
     });
     for planned in in_order {
         interfaces.push(interface(task, &interfaces, planned)?);
@@ -271,9 +262,7 @@ pub(crate) fn extend(
 fn free_name(prefix: &str, others: &[Interface]) -> String {
     let mut names = (0..=others.len()).map(|number| format!("{prefix}{number}"));
     let is_free = |name: &String| others.iter().all(|one| one.name != *name);
-    names
-        .find(is_free)
-        .expect("there are more names than interfaces")
+    names.find(is_free).expect("there are more names than interfaces")
 }
 
 /// The first free name on the node.
@@ -281,9 +270,7 @@ fn free_port(task: TaskId, others: &[Interface]) -> LinkName {
     let mut ports = (0..=others.len()).map(|number| LinkName::port(task, number));
     let is_free = |port: &LinkName| others.iter().all(|one| one.port() != Some(port));
     // The names of ports repeat.
-    ports
-        .find(is_free)
-        .unwrap_or_else(|| LinkName::port(task, others.len()))
+    ports.find(is_free).unwrap_or_else(|| LinkName::port(task, others.len()))
 }
 
 /// The outbound interface, if the container needs one.
@@ -320,11 +307,7 @@ pub(crate) fn keep_first_gateways<'a>(interfaces: impl IntoIterator<Item = &'a m
     let (mut has_ipv4, mut has_ipv6) = (false, false);
     for interface in interfaces {
         interface.gateways.retain(|gateway| {
-            let has = if gateway.is_ipv4() {
-                &mut has_ipv4
-            } else {
-                &mut has_ipv6
-            };
+            let has = if gateway.is_ipv4() { &mut has_ipv4 } else { &mut has_ipv6 };
             !std::mem::replace(has, true)
         });
     }
@@ -335,16 +318,9 @@ fn interface(
     others: &[Interface],
     planned: &PlannedAttachment<'_>,
 ) -> Result<Interface, Error> {
-    let PlannedAttachment {
-        network,
-        attachment,
-        local,
-        chosen,
-    } = planned;
+    let PlannedAttachment { network, attachment, local, chosen } = planned;
     let spec = &network.spec;
-    let options = chosen
-        .map(|chosen| chosen.interface.clone())
-        .unwrap_or_default();
+    let options = chosen.map(|chosen| chosen.interface.clone()).unwrap_or_default();
     let prefix = spec.options.get(INTERFACE_PREFIX_OPTION);
     let prefix = prefix.map_or(NAME_PREFIX, String::as_str);
     let name = options.name.unwrap_or_else(|| free_name(prefix, others));
@@ -367,9 +343,7 @@ fn interface(
         network: Some(network.id),
         is_ingress: spec.ingress,
         base,
-        mac: chosen
-            .and_then(|it| it.mac)
-            .unwrap_or_else(|| endpoint_mac(first.addr())),
+        mac: chosen.and_then(|it| it.mac).unwrap_or_else(|| endpoint_mac(first.addr())),
         link_local: chosen.map_or_else(Vec::new, |it| it.link_local.clone()),
         // Nodes forward requests of the ingress network, and receive all replies.
         on_link: match spec.ingress {
@@ -429,10 +403,7 @@ fn base(network: &Network, port: LinkName) -> Result<InterfaceKind, Error> {
 /// Further subnets of an overlay network on the same bridge, for the interface's address families.
 fn other_subnets(network: &Network, addresses: &[IpNet]) -> Vec<IpNet> {
     let is_of = |subnet: &IpNet, one: &IpNet| {
-        matches!(
-            (subnet, one),
-            (IpNet::V4(_), IpNet::V4(_)) | (IpNet::V6(_), IpNet::V6(_))
-        )
+        matches!((subnet, one), (IpNet::V4(_), IpNet::V4(_)) | (IpNet::V6(_), IpNet::V6(_)))
     };
     let subnets = network.subnets.iter().map(|subnet| subnet.subnet.trunc());
     subnets
@@ -444,9 +415,7 @@ fn other_subnets(network: &Network, addresses: &[IpNet]) -> Vec<IpNet> {
 /// The MTU option of a network.
 pub(crate) fn requested_mtu(network: &Network) -> Option<u32> {
     let options = &network.spec.options;
-    let requested = options
-        .get("com.docker.network.driver.mtu")
-        .or_else(|| options.get("mtu"));
+    let requested = options.get("com.docker.network.driver.mtu").or_else(|| options.get("mtu"));
     requested.and_then(|text| text.parse().ok())
 }
 

@@ -91,31 +91,19 @@ mod tests {
         let container = LinkName::existing("sw-0a");
         // One tunnel per subnet.
         let tunnels = [1, 2].map(|vni| LinkName::tunnel(vni, false));
-        let (near, far, node) = (
-            [2, 0x42, 10, 0, 0, 5],
-            [2, 0x42, 10, 0, 0, 6],
-            [2, 0x4e, 0, 0, 0, 2],
-        );
+        let (near, far, node) =
+            ([2, 0x42, 10, 0, 0, 5], [2, 0x42, 10, 0, 0, 6], [2, 0x4e, 0, 0, 0, 2]);
         let mut state = KernelState::default();
         let port = BridgePort::container(bridge.clone(), false);
         let tunnel = || BridgePort::tunnel(bridge.clone());
         let [first, second] = &tunnels;
         for (name, port) in [(&container, port), (first, tunnel()), (second, tunnel())] {
-            let link = Link {
-                kind: LinkKind::Veth,
-                mac: None,
-                mtu: 1450,
-                is_up: true,
-                port: Some(port),
-            };
+            let link =
+                Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port: Some(port) };
             state.links.insert(name.clone(), link);
         }
-        state.port_macs = [
-            (container.clone(), near),
-            (first.clone(), far),
-            (second.clone(), node),
-        ]
-        .into();
+        state.port_macs =
+            [(container.clone(), near), (first.clone(), far), (second.clone(), node)].into();
         state.neighbors = [
             ((bridge.clone(), ip("10.0.0.5")), near),
             ((bridge.clone(), ip("fd00::5")), near),

@@ -140,10 +140,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
 
     /// Reads all objects of a kind.
     pub(crate) fn dump(&mut self, message: M) -> io::Result<Vec<M>> {
-        let request = Request {
-            message,
-            flags: NLM_F_DUMP,
-        };
+        let request = Request { message, flags: NLM_F_DUMP };
         for _ in 0..DUMP_ATTEMPTS_MAX {
             let (messages, was_interrupted) = self.request(&request)?;
             if !was_interrupted {
@@ -154,10 +151,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
     }
 
     pub(crate) fn get(&mut self, message: M) -> io::Result<M> {
-        let request = Request {
-            message,
-            flags: NLM_F_ACK,
-        };
+        let request = Request { message, flags: NLM_F_ACK };
         let (mut messages, _) = self.request(&request)?;
         messages.pop().ok_or_else(|| Errno::NODATA.into())
     }
@@ -201,11 +195,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
     fn send(&self, bytes: &[u8]) -> io::Result<()> {
         let kernel = SocketAddrNetlink::new(0, 0);
         let sent = rustix::net::sendto(&self.fd, bytes, SendFlags::empty(), &kernel)?;
-        if sent == bytes.len() {
-            Ok(())
-        } else {
-            Err(Errno::MSGSIZE.into())
-        }
+        if sent == bytes.len() { Ok(()) } else { Err(Errno::MSGSIZE.into()) }
     }
 
     /// Receives at least one response. Also returns whether a dump was interrupted.
@@ -225,10 +215,7 @@ impl<M: NetlinkSerializable + NetlinkDeserializable + Clone> Socket<M> {
         while rest.len() >= size_of::<u32>() {
             let length = u32::from_ne_bytes([rest[0], rest[1], rest[2], rest[3]]) as usize;
             let broken = || io::Error::new(io::ErrorKind::InvalidData, "a broken netlink message");
-            let one = rest
-                .get(..length)
-                .filter(|one| !one.is_empty())
-                .ok_or_else(broken)?;
+            let one = rest.get(..length).filter(|one| !one.is_empty()).ok_or_else(broken)?;
             let message = NetlinkMessage::<M>::deserialize(one)
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
             was_interrupted |= message.header.flags & NLM_F_DUMP_INTR != 0;
@@ -251,10 +238,7 @@ impl<M> Response<M> {
             // No message, an error marker or an unknown kind.
             _ => return None,
         };
-        Some(Self {
-            sequence: message.header.sequence_number,
-            kind,
-        })
+        Some(Self { sequence: message.header.sequence_number, kind })
     }
 }
 
@@ -336,14 +320,8 @@ mod tests {
         namespace.ip(links).unwrap();
         let notifications = namespace.inside(|| Ok(Notifications::open()?)).unwrap();
         for (change, is_relevant) in [
-            (
-                "neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev one",
-                false,
-            ),
-            (
-                "neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev two",
-                true,
-            ),
+            ("neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev one", false),
+            ("neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev two", true),
             ("neighbor delete 10.0.0.1 dev one", false),
             ("link set one mtu 1400", true),
         ] {

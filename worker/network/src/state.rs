@@ -33,10 +33,7 @@ pub struct LinkName {
 impl From<String> for LinkName {
     fn from(text: String) -> Self {
         let bytes = std::array::from_fn(|index| text.as_bytes().get(index).copied().unwrap_or(0));
-        Self {
-            order: u128::from_be_bytes(bytes),
-            text: text.into(),
-        }
+        Self { order: u128::from_be_bytes(bytes), text: text.into() }
     }
 }
 
@@ -162,17 +159,12 @@ impl KernelState {
     /// Removes what does not fit this kernel.
     pub(crate) fn adapt(&mut self, kernel: KernelSettings) {
         if !kernel.has_ipv6 {
-            self.addresses
-                .retain(|(_, address)| address.addr().is_ipv4());
+            self.addresses.retain(|(_, address)| address.addr().is_ipv4());
             self.neighbors.retain(|(_, address), _| address.is_ipv4());
         }
         // The packet filter isolates containers then, because published ports must still be reachable.
         if kernel.filters_bridged {
-            for port in self
-                .links
-                .values_mut()
-                .filter_map(|link| link.port.as_mut())
-            {
+            for port in self.links.values_mut().filter_map(|link| link.port.as_mut()) {
                 port.is_isolated = false;
             }
         }

@@ -133,10 +133,7 @@ fn add_device(name: &LinkName) -> Request {
         LinkAttribute::IfName(name.as_str().to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Wireguard)]),
     ];
-    Request {
-        message: RouteNetlinkMessage::NewLink(message),
-        flags: NLM_F_CREATE | NLM_F_EXCL,
-    }
+    Request { message: RouteNetlinkMessage::NewLink(message), flags: NLM_F_CREATE | NLM_F_EXCL }
 }
 
 fn is(error: &io::Error, errno: Errno) -> bool {
@@ -167,11 +164,7 @@ struct DeviceSocket {
 
 impl DeviceSocket {
     fn open(index: u32) -> io::Result<Self> {
-        Ok(Self {
-            socket: Socket::open_generic()?,
-            family: family()?,
-            index,
-        })
+        Ok(Self { socket: Socket::open_generic()?, family: family()?, index })
     }
 
     fn message(
@@ -289,9 +282,7 @@ fn plan(desired: &DesiredTunnels, found: &Device) -> Vec<Vec<WireguardAttribute>
     let wanted = desired_peers(desired);
     let removed = known.keys().filter(|key| !wanted.contains_key(key));
     let mut peers: Vec<_> = removed.map(remove_peer).collect();
-    let changed = wanted
-        .iter()
-        .filter(|(key, peer)| known.get(key) != Some(peer));
+    let changed = wanted.iter().filter(|(key, peer)| known.get(key) != Some(peer));
     peers.extend(changed.map(|(key, peer)| set_peer(key, peer)));
 
     let mut messages: Vec<Vec<WireguardAttribute>> = peers

@@ -36,11 +36,7 @@ pub(crate) struct Containers {
 
 impl Containers {
     pub(crate) fn new(dirs: Directories, options: RuntimeOptions) -> Self {
-        Self {
-            dirs,
-            options,
-            runtime: OnceCell::new(),
-        }
+        Self { dirs, options, runtime: OnceCell::new() }
     }
 
     async fn runtime(&self) -> Result<&Runtime, runtime::Error> {
@@ -90,9 +86,7 @@ impl Containers {
         drop(container.wait().await);
         let (name, seconds) = (&record.plugin.config.interface.socket, limit.as_secs());
         let output = last_output(&container, began).await;
-        Err(format!(
-            "it did not open its socket {name} within {seconds} s{output}"
-        ))
+        Err(format!("it did not open its socket {name} within {seconds} s{output}"))
     }
 
     async fn launch(&self, record: &Record) -> Result<Container, String> {
@@ -116,11 +110,7 @@ impl Containers {
         let spec = blocking(move || prepare(&planned, &dirs, socket)).await?;
         let (runtime, id) = (self.runtime().await.map_err(text)?, &record.plugin.id);
         let container = match earlier {
-            Some(_) => {
-                runtime
-                    .restart(id, &spec, ContainerSecrets::default())
-                    .await
-            }
+            Some(_) => runtime.restart(id, &spec, ContainerSecrets::default()).await,
             None => runtime.create(id, &spec).await,
         };
         let container = container.map_err(text)?;

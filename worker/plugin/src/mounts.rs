@@ -17,10 +17,7 @@ const MOUNT_LIST: &str = "/proc/self/mounts";
 pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
     let found = below(dir)?;
     let is_dead = |kind: &str| matches!(kind.split('.').next(), Some("fuse" | "fuseblk"));
-    for (path, _) in found
-        .iter()
-        .filter(|(path, kind)| path != dir && is_dead(kind))
-    {
+    for (path, _) in found.iter().filter(|(path, kind)| path != dir && is_dead(kind)) {
         detach(path);
     }
     let share = || -> io::Result<()> {

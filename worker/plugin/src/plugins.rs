@@ -194,11 +194,7 @@ impl Plugins {
         // It continues if the client leaves.
         let added = blocking(move || {
             let _removed_after_an_error = dir;
-            this.add(Record {
-                plugin,
-                layers: layers?,
-                ..Record::default()
-            })
+            this.add(Record { plugin, layers: layers?, ..Record::default() })
         });
         added.await?;
         let digest = found.digest.to_string();
@@ -261,9 +257,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn reference(text: &str) -> Result<Reference, Error> {
     let invalid = |error| Error::Invalid(format!("{text:?} is not a plugin name: {error}"));
-    text.parse()
-        .map(Reference::with_default_tag)
-        .map_err(invalid)
+    text.parse().map(Reference::with_default_tag).map_err(invalid)
 }
 
 /// The name of a new plugin, which has a tag and no digest.
@@ -279,9 +273,7 @@ fn name(remote: &Reference, alias: &str) -> Result<String, Error> {
     } else {
         return Ok(name.to_string());
     };
-    Err(Error::Invalid(format!(
-        "a plugin cannot be named {name}: {problem}"
-    )))
+    Err(Error::Invalid(format!("a plugin cannot be named {name}: {problem}")))
 }
 
 /// 64 hexadecimal digits, as in Docker.

@@ -180,12 +180,7 @@ mod tests {
         let open = || Directories::open(&dir.path().join("plugins"), dir.path().join("run"));
         let dirs = open().unwrap();
         let newer = FIRST_FORMAT.replace("\"version\": 1", "\"version\": 2");
-        for (id, text) in [
-            ("a", FIRST_FORMAT),
-            ("b", "{"),
-            ("c", FIRST_FORMAT),
-            ("d", &newer),
-        ] {
+        for (id, text) in [("a", FIRST_FORMAT), ("b", "{"), ("c", FIRST_FORMAT), ("d", &newer)] {
             let text = text.replace("\"a\"", if id == "d" { "\"d\"" } else { "\"a\"" });
             fs::write(dirs.begin(id).unwrap().join(FILE), text).unwrap();
             dirs.commit(id).unwrap();

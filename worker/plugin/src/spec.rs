@@ -22,11 +22,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
     let plugin = &record.plugin;
     let (config, settings) = (&plugin.config, &plugin.settings);
     let namespace = |is_host| {
-        if is_host {
-            Namespace::Host
-        } else {
-            Namespace::Own
-        }
+        if is_host { Namespace::Host } else { Namespace::Own }
     };
     let own = dirs.of(&plugin.id);
     let mut spec = RuntimeSpec {
@@ -49,11 +45,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
         ..RuntimeSpec::default()
     };
     for (target, path, propagation) in [
-        (
-            &*config.propagated_mount,
-            dirs.mounts(&plugin.id),
-            Propagation::Shared,
-        ),
+        (&*config.propagated_mount, dirs.mounts(&plugin.id), Propagation::Shared),
         (SOCKETS, dirs.sockets(&plugin.id), Propagation::Private),
     ] {
         spec.mounts.push(RuntimeMount {
@@ -97,17 +89,9 @@ fn mount(mount: &Mount) -> Option<RuntimeMount> {
         let mut options = mount.options.clone();
         // The defaults of the runtime, which a file system does not know.
         options.retain(|it| !["ro", "rw", "nosuid", "nodev", "exec"].contains(&it.as_str()));
-        MountSource::Filesystem {
-            fs_type: mount.kind.clone(),
-            source: source.clone(),
-            options,
-        }
+        MountSource::Filesystem { fs_type: mount.kind.clone(), source: source.clone(), options }
     };
-    Some(RuntimeMount {
-        target: mount.destination.clone(),
-        source,
-        readonly: has(&["ro"]),
-    })
+    Some(RuntimeMount { target: mount.destination.clone(), source, readonly: has(&["ro"]) })
 }
 
 fn bind(path: PathBuf, propagation: Propagation, recursive: bool) -> MountSource {

@@ -160,10 +160,7 @@ impl Supervisor {
             outer_dir: self.containers.dirs.mounts(&plugin.id),
             state,
         });
-        let shown = managed.is_some().then(|| Plugin {
-            error,
-            ..plugin.clone()
-        });
+        let shown = managed.is_some().then(|| Plugin { error, ..plugin.clone() });
         // In this order, because another plugin can take the name after the second step.
         self.volumes.set_plugin(&plugin.name, managed);
         self.published.send_replace(shown);
@@ -186,16 +183,9 @@ impl Supervisor {
         if matches!(self.state, State::Running { since, .. } if since.elapsed() >= STABLE_AFTER) {
             self.backoff.reset();
         }
-        let (plugin, delay) = (
-            &self.record.plugin.name,
-            self.backoff.next_delay(failure::random()),
-        );
-        tracing::warn!(
-            plugin,
-            reason,
-            ?delay,
-            "plugin does not run, starting it again"
-        );
+        let (plugin, delay) =
+            (&self.record.plugin.name, self.backoff.next_delay(failure::random()));
+        tracing::warn!(plugin, reason, ?delay, "plugin does not run, starting it again");
         (self.state, self.problem) = (State::Waiting(Instant::now() + delay), reason);
     }
 
@@ -277,10 +267,7 @@ impl Supervisor {
     }
 
     fn conflict(&self, problem: &str) -> Error {
-        Error::Conflict {
-            name: self.record.plugin.name.clone(),
-            problem: problem.to_owned(),
-        }
+        Error::Conflict { name: self.record.plugin.name.clone(), problem: problem.to_owned() }
     }
 }
 

@@ -99,13 +99,8 @@ mod tests {
 
     fn changed(add: &[&str], drop: &[&str]) -> Option<u64> {
         let owned = |names: &[&str]| names.iter().map(|name| String::from(*name)).collect();
-        let changes = CapabilityChanges {
-            add: owned(add),
-            drop: owned(drop),
-        };
-        CapabilitySet::with_changes(&changes)
-            .ok()
-            .map(CapabilitySet::bits)
+        let changes = CapabilityChanges { add: owned(add), drop: owned(drop) };
+        CapabilitySet::with_changes(&changes).ok().map(CapabilitySet::bits)
     }
 
     #[test]
@@ -115,11 +110,7 @@ mod tests {
         for (add, drop, expected) in [
             (&[][..], &[][..], Some(default)),
             (&["NET_ADMIN"], &[], Some(default | 1 << 12)),
-            (
-                &["cap_net_admin"],
-                &["Chown"],
-                Some((default | 1 << 12) & !1),
-            ),
+            (&["cap_net_admin"], &["Chown"], Some((default | 1 << 12) & !1)),
             (&[], &["ALL"], Some(0)),
             (&["CHOWN"], &["ALL"], Some(1)),
             (&["ALL"], &[], Some(all)),
@@ -140,13 +131,7 @@ mod tests {
         for name in ["CHOWN", "SETFCAP", "AUDIT_WRITE", "NET_RAW", "MKNOD"] {
             assert!(holds(CapabilitySet::DEFAULT, name), "{name}");
         }
-        for name in [
-            "SYS_ADMIN",
-            "SYS_PTRACE",
-            "NET_ADMIN",
-            "BPF",
-            "DAC_READ_SEARCH",
-        ] {
+        for name in ["SYS_ADMIN", "SYS_PTRACE", "NET_ADMIN", "BPF", "DAC_READ_SEARCH"] {
             assert!(!holds(CapabilitySet::DEFAULT, name), "{name}");
         }
     }

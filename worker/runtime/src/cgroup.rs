@@ -57,10 +57,7 @@ impl Cgroup {
         resources: &Resources,
     ) -> Result<Self> {
         check_limits(resources)?;
-        let mut cgroup = Self {
-            version: hierarchies.version,
-            members: Vec::new(),
-        };
+        let mut cgroup = Self { version: hierarchies.version, members: Vec::new() };
         match cgroup.fill(hierarchies, parent, id, resources) {
             Ok(()) => Ok(cgroup),
             Err(fault) => {
@@ -87,9 +84,7 @@ impl Cgroup {
             if is_new {
                 self.limit_parent(&hierarchy.controllers, &parent_dir);
             }
-            hierarchy
-                .make_child(&parent_dir, id)
-                .during(Step::Cgroup, subject())?;
+            hierarchy.make_child(&parent_dir, id).during(Step::Cgroup, subject())?;
             let dir = open_dir(&parent_dir, id).during(Step::Cgroup, subject())?;
             self.members.push(CgroupDir {
                 controllers: hierarchy.controllers.clone(),
@@ -164,10 +159,7 @@ impl Cgroup {
     /// Adds the calling process, which has one thread, unless it was created in the cgroup. Since Linux 6.0, this
     /// avoids the waiting of [`Self::admit`].
     pub(crate) fn enter(&self) -> Result<()> {
-        let mut members = self
-            .members
-            .iter()
-            .filter(|_| matches!(self.version, Version::V1));
+        let mut members = self.members.iter().filter(|_| matches!(self.version, Version::V1));
         members.try_for_each(|member| member.write("tasks", 0, Step::EnterCgroup))
     }
 
@@ -231,11 +223,7 @@ impl Cgroup {
             }
             if waited >= KILL_MAX {
                 let left = format!("{} processes did not exit", pids.len());
-                return Err(RuntimeError::refuse(
-                    Step::Cgroup,
-                    &self.members[0].name,
-                    left,
-                ));
+                return Err(RuntimeError::refuse(Step::Cgroup, &self.members[0].name, left));
             }
             std::thread::sleep(KILL_POLL);
             waited += KILL_POLL;
@@ -392,18 +380,12 @@ fn check_limits(resources: &Resources) -> Result<()> {
     if let (Some(both), memory) = (resources.memory_and_swap_bytes, resources.memory_bytes)
         && memory.is_none_or(|memory| both < memory)
     {
-        return refuse(
-            "swap limit",
-            String::from("it needs a memory limit that is not above it"),
-        );
+        return refuse("swap limit", String::from("it needs a memory limit that is not above it"));
     }
     if let Some(cpu) = resources.cpu
         && (cpu.quota_us < 1000 || !(1000..=1_000_000).contains(&cpu.period_us))
     {
-        let reason = format!(
-            "{} us in every {} us is out of range",
-            cpu.quota_us, cpu.period_us
-        );
+        let reason = format!("{} us in every {} us is out of range", cpu.quota_us, cpu.period_us);
         return refuse("cpu quota", reason);
     }
     Ok(())
@@ -471,13 +453,7 @@ fn remove_leaves(dir: &OwnedFd) -> rustix::io::Result<Option<OwnedFd>> {
 
 /// Returns the number in the line `key number`.
 fn number_after(text: &str, key: &str) -> Option<u64> {
-    text.lines().find_map(|line| {
-        line.strip_prefix(key)?
-            .strip_prefix(' ')?
-            .trim()
-            .parse()
-            .ok()
-    })
+    text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
 #[cfg(test)]
@@ -497,15 +473,9 @@ mod tests {
     #[test]
     fn out_of_range_limits_are_rejected() {
         let none = Resources::default();
-        let memory = |bytes| Resources {
-            memory_bytes: Some(bytes),
-            ..Resources::default()
-        };
+        let memory = |bytes| Resources { memory_bytes: Some(bytes), ..Resources::default() };
         let cpu = |quota_us, period_us| Resources {
-            cpu: Some(CpuQuota {
-                quota_us,
-                period_us,
-            }),
+            cpu: Some(CpuQuota { quota_us, period_us }),
             ..Resources::default()
         };
         let swap = |memory_bytes, both| Resources {
@@ -531,12 +501,9 @@ mod tests {
 
     #[test]
     fn nano_cpus_are_converted_to_quota() {
-        for (nano_cpus, quota_us) in [
-            (1_000_000_000, 100_000),
-            (500_000_000, 50_000),
-            (2_500_000_000, 250_000),
-            (1, 1000),
-        ] {
+        for (nano_cpus, quota_us) in
+            [(1_000_000_000, 100_000), (500_000_000, 50_000), (2_500_000_000, 250_000), (1, 1000)]
+        {
             assert_eq!(CpuQuota::from_nano_cpus(nano_cpus).quota_us, quota_us);
         }
     }

@@ -56,8 +56,7 @@ impl ContainerRoot {
     /// Opens `path`, or creates it as `leaf`, with the directories above it. Symbolic links are
     /// followed, also if they lead to a missing file.
     pub(crate) fn ensure(&self, step: Step, path: &str, leaf: Leaf) -> Result<OwnedFd> {
-        self.create(path, leaf, ResolveFlags::empty())
-            .map_err(|errno| fault(step, path, errno))
+        self.create(path, leaf, ResolveFlags::empty()).map_err(|errno| fault(step, path, errno))
     }
 
     /// Like [`Self::ensure`], for a mount of this kind. The kernel reports a directory on a file as an
@@ -74,11 +73,10 @@ impl ContainerRoot {
 
     /// Like [`Self::ensure`] for a directory, but refuses a path with a symbolic link.
     pub(crate) fn ensure_without_links(&self, step: Step, path: &str) -> Result<OwnedFd> {
-        self.create(path, Leaf::Directory, ResolveFlags::NO_SYMLINKS)
-            .map_err(|errno| match errno {
-                Errno::LOOP => RuntimeError::refuse(step, path, "it is a symbolic link"),
-                errno => RuntimeError::errno(step, path, errno),
-            })
+        self.create(path, Leaf::Directory, ResolveFlags::NO_SYMLINKS).map_err(|errno| match errno {
+            Errno::LOOP => RuntimeError::refuse(step, path, "it is a symbolic link"),
+            errno => RuntimeError::errno(step, path, errno),
+        })
     }
 
     /// Opens `path` as a place to mount on; `None` if it does not exist.
@@ -92,10 +90,7 @@ impl ContainerRoot {
 
     /// Whether a link on the path is absolute, or leads above this directory.
     pub(crate) fn is_left_by(&self, path: &str) -> bool {
-        matches!(
-            self.resolve(path, OFlags::PATH, ResolveFlags::BENEATH),
-            Err(Errno::XDEV)
-        )
+        matches!(self.resolve(path, OFlags::PATH, ResolveFlags::BENEATH), Err(Errno::XDEV))
     }
 
     /// Opens a regular file for reading; `None` if it does not exist.
@@ -124,11 +119,7 @@ impl ContainerRoot {
         let stat = fstat(&null).during(step, PATH)?;
         let is_device = FileType::from_raw_mode(stat.st_mode) == FileType::CharacterDevice;
         if !is_device || stat.st_rdev != makedev(1, 3) {
-            return Err(RuntimeError::refuse(
-                step,
-                PATH,
-                "it is not the null device",
-            ));
+            return Err(RuntimeError::refuse(step, PATH, "it is not the null device"));
         }
         fcntl_setfl(&null, OFlags::empty()).during(step, PATH)?;
         Ok(null)
@@ -180,10 +171,7 @@ impl ContainerRoot {
         refused: ResolveFlags,
     ) -> rustix::io::Result<OwnedFd> {
         let mut resolve = ResolveFlags::NO_MAGICLINKS | refused;
-        resolve.set(
-            ResolveFlags::IN_ROOT,
-            !refused.contains(ResolveFlags::BENEATH),
-        );
+        resolve.set(ResolveFlags::IN_ROOT, !refused.contains(ResolveFlags::BENEATH));
         let flags = flags | OFlags::CLOEXEC;
         let mut result = Err(Errno::AGAIN);
         for _ in 0..ATTEMPTS_MAX {
@@ -303,10 +291,7 @@ mod tests {
     fn place(fd: &OwnedFd, root: &Path) -> String {
         use std::os::fd::AsRawFd;
         let path = std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd())).unwrap();
-        path.strip_prefix(root.canonicalize().unwrap())
-            .expect("inside")
-            .display()
-            .to_string()
+        path.strip_prefix(root.canonicalize().unwrap()).expect("inside").display().to_string()
     }
 
     #[test]
@@ -341,10 +326,7 @@ mod tests {
                 Ok(found) => assert_eq!(place(&found, &root), place_inside, "{path}"),
             }
         }
-        assert_eq!(
-            std::fs::read_dir(root.join("../outside")).unwrap().count(),
-            0
-        );
+        assert_eq!(std::fs::read_dir(root.join("../outside")).unwrap().count(), 0);
     }
 
     #[test]
@@ -392,16 +374,8 @@ mod tests {
             ("/a/b", Leaf::Directory, ""),
             ("/file", Leaf::File, ""),
             ("/new", Leaf::File, ""),
-            (
-                "/file",
-                Leaf::Directory,
-                "a directory cannot be mounted on a file",
-            ),
-            (
-                "/a/b",
-                Leaf::File,
-                "a file cannot be mounted on a directory",
-            ),
+            ("/file", Leaf::Directory, "a directory cannot be mounted on a file"),
+            ("/a/b", Leaf::File, "a file cannot be mounted on a directory"),
         ] {
             let error = fd.mount_point(path, mount).err();
             let reason = error.map(|error| error.reason).unwrap_or_default();
@@ -430,11 +404,7 @@ mod tests {
     fn only_regular_files_are_read() {
         let root = ContainerRoot::of_current_process().unwrap();
         assert!(root.open_file(Step::User, "/dev/null").is_err());
-        assert!(
-            root.open_file(Step::User, "/nonexistent")
-                .unwrap()
-                .is_none()
-        );
+        assert!(root.open_file(Step::User, "/nonexistent").unwrap().is_none());
         assert!(root.open_null(Step::Stdio).is_ok());
     }
 }

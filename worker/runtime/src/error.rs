@@ -120,12 +120,7 @@ pub(crate) type Result<T> = std::result::Result<T, RuntimeError>;
 impl RuntimeError {
     /// Creates an error with a reason.
     pub fn refuse(step: Step, subject: impl fmt::Display, reason: impl fmt::Display) -> Self {
-        Self {
-            step,
-            subject: subject.to_string(),
-            errno: None,
-            reason: reason.to_string(),
-        }
+        Self { step, subject: subject.to_string(), errno: None, reason: reason.to_string() }
     }
 
     /// Creates an error from a system error.
@@ -202,12 +197,8 @@ mod tests {
 
     #[test]
     fn exit_codes_follow_the_shell() {
-        let fault = |step, errno| RuntimeError {
-            step,
-            subject: "x".into(),
-            errno,
-            reason: String::new(),
-        };
+        let fault =
+            |step, errno| RuntimeError { step, subject: "x".into(), errno, reason: String::new() };
         for (step, errno, code) in [
             (Step::Exec, Some(libc::ENOENT), 127),
             (Step::Exec, Some(libc::EACCES), 126),

@@ -142,11 +142,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
             let json = serde_json::to_vec(&description).map_err(io::Error::from)?;
             Ok(output()?.write_all(&json)?)
         }
-        FileRequest::Read {
-            path,
-            follow_link,
-            name,
-        } => {
+        FileRequest::Read { path, follow_link, name } => {
             let place = ContainerFiles::open(Access::Read)?;
             let node = describe::find(&place.root, &path, follow_link)?;
             if node.is_of_kernel()? {
@@ -161,12 +157,9 @@ pub(crate) fn serve(request: &str) -> Result<()> {
             packer.tree(name.as_bytes(), &node)?;
             Ok(packer.finish().map(drop)?)
         }
-        FileRequest::Write {
-            path,
-            keep_owners,
-            keep_kinds,
-            owner,
-        } => write(&path, keep_owners, keep_kinds, &owner),
+        FileRequest::Write { path, keep_owners, keep_kinds, owner } => {
+            write(&path, keep_owners, keep_kinds, &owner)
+        }
         FileRequest::CheckUser { user } => {
             find_user(&ContainerFiles::open(Access::Read)?, &user).map(drop)
         }
@@ -218,10 +211,7 @@ fn compare(
 }
 
 fn find_user(place: &ContainerFiles, name: &str) -> Result<User> {
-    let spec = RuntimeSpec {
-        user: name.to_owned(),
-        ..RuntimeSpec::default()
-    };
+    let spec = RuntimeSpec { user: name.to_owned(), ..RuntimeSpec::default() };
     user::find(&place.root, &spec).map_err(|fault| FileError::Refused(fault.to_string()))
 }
 
@@ -275,10 +265,7 @@ fn refused(error: archive::Error) -> FileError {
 /// Returns Docker's errors for read-only file systems.
 fn refuse_read_only(root: &ContainerRoot, directory: &Node) -> Result<()> {
     let check = || -> rustix::io::Result<Option<&str>> {
-        if !fstatvfs(directory)?
-            .f_flag
-            .contains(StatVfsMountFlags::RDONLY)
-        {
+        if !fstatvfs(directory)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Ok(None);
         }
         Ok(Some(match fstat(root)?.st_dev == directory.stat().st_dev {

@@ -121,19 +121,13 @@ impl Init<'_> {
             self.user_namespace,
         )?;
         if let Some(terminal) = &rootfs.terminal {
-            send(
-                &self.channel,
-                &Message::Terminal,
-                &[terminal.controller.as_fd()],
-            )?;
+            send(&self.channel, &Message::Terminal, &[terminal.controller.as_fd()])?;
         }
         let hostname = self.set_hostname()?;
         write_sysctls(&rootfs, spec)?;
         write_oom_score(&rootfs, spec)?;
         let user = user::find(&rootfs.root, spec)?;
-        rootfs
-            .root
-            .ensure(Step::Cwd, working_directory(spec), Leaf::Directory)?;
+        rootfs.root.ensure(Step::Cwd, working_directory(spec), Leaf::Directory)?;
         let program = exec::Program::new(
             spec,
             environment::complete(spec, &self.private.env, &hostname, &user.home),
@@ -176,12 +170,8 @@ impl Init<'_> {
         match &self.config.spec.network {
             Namespace::Own => {
                 // Without a user namespace, the process was created in a new network namespace.
-                let entered = self
-                    .user_namespace
-                    .map_or(Ok(()), UserNamespace::enter_network);
-                entered
-                    .and_then(|()| syscall::loopback_up())
-                    .during(Step::Network, "bring up lo")
+                let entered = self.user_namespace.map_or(Ok(()), UserNamespace::enter_network);
+                entered.and_then(|()| syscall::loopback_up()).during(Step::Network, "bring up lo")
             }
             Namespace::Host => Ok(()),
             Namespace::Join(path) => {
@@ -210,9 +200,7 @@ fn join(path: &Path, kind: LinkNameSpaceType) -> rustix::io::Result<()> {
 /// Sends a message to the shim.
 fn send(channel: &OwnedFd, message: &Message, descriptors: &[BorrowedFd<'_>]) -> Result<()> {
     let bytes = serde_json::to_vec(message).expect("these types are always valid JSON");
-    fd_socket::send(channel, &bytes, descriptors)
-        .during(Step::Shim, "report to the shim")
-        .map(drop)
+    fd_socket::send(channel, &bytes, descriptors).during(Step::Shim, "report to the shim").map(drop)
 }
 
 /// Reports why the program was not executed. Returns the corresponding exit code.
@@ -306,11 +294,7 @@ fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
         match rustix::io::read(channel, &mut word) {
             Ok(1) if word[0] == expected => return Ok(()),
             Ok(_) => {
-                return Err(RuntimeError::refuse(
-                    Step::Shim,
-                    "wait",
-                    "the shim has exited",
-                ));
+                return Err(RuntimeError::refuse(Step::Shim, "wait", "the shim has exited"));
             }
             Err(Errno::INTR) => {}
             Err(errno) => return Err(RuntimeError::errno(Step::Shim, "wait", errno)),
@@ -323,10 +307,9 @@ fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
         let invalid = |error| RuntimeError::refuse(Step::Sysctl, name, error);
         let sysctl = name.parse::<Sysctl>().map_err(invalid)?;
         let (is_own, reason) = match sysctl {
-            Sysctl::Network => (
-                spec.network != Namespace::Host,
-                "it belongs to the network of the host",
-            ),
+            Sysctl::Network => {
+                (spec.network != Namespace::Host, "it belongs to the network of the host")
+            }
             Sysctl::Own => (
                 spec.ipc == Namespace::Own && !spec.shares_hostname,
                 "it belongs to the host or to another container",

@@ -136,12 +136,7 @@ pub(crate) fn enter(
     if let Some(host) = host {
         host.run(&spec.hooks)?;
     }
-    Ok(Rootfs {
-        root,
-        proc: kernel.proc,
-        terminal,
-        cgroups,
-    })
+    Ok(Rootfs { root, proc: kernel.proc, terminal, cgroups })
 }
 
 /// Mounts a layer in `dir` whose files belong to a user namespace. The mounts end with this process.
@@ -185,15 +180,9 @@ pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
         mask::write_protect_root().during(Step::Mask, "/")?;
     }
     let mut sources = spec.mounts.iter().map(|mount| &mount.source);
-    if sources.any(|source| {
-        matches!(
-            source,
-            MountSource::Bind {
-                propagation: Propagation::Shared,
-                ..
-            }
-        )
-    }) {
+    if sources
+        .any(|source| matches!(source, MountSource::Bind { propagation: Propagation::Shared, .. }))
+    {
         // As in Docker, for runtimes in the container. The root has no peer on the host.
         mount_change("/", MountPropagationFlags::SHARED).during(Step::Mount, "/")?;
     }
@@ -306,18 +295,13 @@ fn mount_kernel(
     attach_without_links(&kernel.proc, root, "/proc")?;
     device::mount(root, label)?;
     let fresh = |target: &str, fresh: &Fresh| -> Result<Option<OwnedFd>> {
-        (!is_replaced(target))
-            .then(|| fresh.mount_on(root, target))
-            .transpose()
+        (!is_replaced(target)).then(|| fresh.mount_on(root, target)).transpose()
     };
     // A user namespace can have no other group than root.
     let tty_group = TTY_GROUP.min(this_process::last_id().unwrap_or(TTY_GROUP));
     let tty_group = host_id(config.ids, tty_group)?.to_string();
     let pts = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &tty_group)];
-    let pts = fresh(
-        "/dev/pts",
-        &Fresh::new("devpts", no_exec).with(&pts).labeled(label),
-    )?;
+    let pts = fresh("/dev/pts", &Fresh::new("devpts", no_exec).with(&pts).labeled(label))?;
     let terminal = match (spec.tty, pts) {
         (false, _) => None,
         (true, Some(pts)) => Some(Terminal::new(root, &pts, spec.terminal_size)?),

@@ -104,10 +104,7 @@ impl ContainerSecrets {
         }
         let mounts = fds.into_iter().zip(targets);
         let mounts = mounts.map(|(mount, target)| SecretMount { mount, target });
-        Ok(Self {
-            env,
-            mounts: mounts.collect(),
-        })
+        Ok(Self { env, mounts: mounts.collect() })
     }
 }
 
@@ -129,10 +126,7 @@ mod tests {
                 Zeroizing::new("A=b".into()),
                 Zeroizing::new(format!("B={}", "x".repeat(1 << 20))),
             ],
-            mounts: vec![SecretMount {
-                mount: file.into(),
-                target: target.clone(),
-            }],
+            mounts: vec![SecretMount { mount: file.into(), target: target.clone() }],
         };
         let receiver = std::thread::spawn(move || ContainerSecrets::receive(theirs).unwrap());
         sent.send(&ours).unwrap();
@@ -147,12 +141,7 @@ mod tests {
 
         let (ours, theirs) = UnixStream::pair().unwrap();
         ContainerSecrets::default().send(&ours).unwrap();
-        assert!(
-            ContainerSecrets::receive(&theirs)
-                .unwrap()
-                .mounts
-                .is_empty()
-        );
+        assert!(ContainerSecrets::receive(&theirs).unwrap().mounts.is_empty());
         drop(ours);
         assert!(ContainerSecrets::receive(theirs).is_err(), "no server");
     }

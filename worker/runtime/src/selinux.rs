@@ -72,12 +72,7 @@ pub(crate) fn release_next_program() {
 /// Sets the label of an open file, if there is one.
 pub(crate) fn set_label(file: impl AsFd, label: Option<&str>) -> rustix::io::Result<()> {
     let Some(label) = label else { return Ok(()) };
-    without_support(fsetxattr(
-        file,
-        ATTRIBUTE,
-        label.as_bytes(),
-        XattrFlags::empty(),
-    ))
+    without_support(fsetxattr(file, ATTRIBUTE, label.as_bytes(), XattrFlags::empty()))
 }
 
 /// Not every file system stores labels.
@@ -97,9 +92,7 @@ pub(crate) fn relabel(
     let Some(label) = labels.and_then(|labels| labels.of_mount(relabel)) else {
         return Ok(());
     };
-    let canonical = source
-        .canonicalize()
-        .during(Step::Mount, source.display())?;
+    let canonical = source.canonicalize().during(Step::Mount, source.display())?;
     if is_of_system(&canonical) {
         let reason = "other programs of the node need the SELinux labels of this directory";
         return Err(RuntimeError::refuse(Step::Mount, source.display(), reason));

@@ -150,17 +150,12 @@ fn serve(socket: OwnedFd) -> Result<()> {
         Ok(launched) => launched,
         Err(fault) => {
             // If the daemon has exited, the next one finds the error.
-            let _ = socket.write_all(&line(&Reply::Failed {
-                fault: fault.clone(),
-            }));
+            let _ = socket.write_all(&line(&Reply::Failed { fault: fault.clone() }));
             return Err(fault);
         }
     };
     let pid = launched.pid;
-    let _ = socket.write_all(&line(&Reply::State {
-        phase: Phase::Created,
-        pid,
-    }));
+    let _ = socket.write_all(&line(&Reply::State { phase: Phase::Created, pid }));
     drop(socket);
     syscall::release_unused_memory();
     supervise::supervise(launched, config)

@@ -342,10 +342,7 @@ impl CpuQuota {
     /// Converts billionths of a CPU, the unit of Swarm resources.
     #[must_use]
     pub fn from_nano_cpus(nano_cpus: u64) -> Self {
-        Self {
-            quota_us: (nano_cpus / 10_000).max(Self::MIN_US),
-            period_us: 100_000,
-        }
+        Self { quota_us: (nano_cpus / 10_000).max(Self::MIN_US), period_us: 100_000 }
     }
 }
 

@@ -151,12 +151,7 @@ impl Process {
 /// Parses the start time in `/proc/PID/stat`. The command name can contain spaces and parentheses,
 /// so fields are counted from the last `)`.
 fn start_ticks(stat: &str) -> Option<u64> {
-    stat.rsplit_once(')')?
-        .1
-        .split_ascii_whitespace()
-        .nth(19)?
-        .parse()
-        .ok()
+    stat.rsplit_once(')')?.1.split_ascii_whitespace().nth(19)?.parse().ok()
 }
 
 /// Exit status of a container. The default is that of one that has not run yet.
@@ -180,9 +175,7 @@ pub struct ExitStatus {
 impl ExitStatus {
     /// Whether the shim died before the container, whose processes were killed then.
     pub fn is_of_dead_shim(&self) -> bool {
-        self.error
-            .as_ref()
-            .is_some_and(|fault| fault.step == Step::ShimDied)
+        self.error.as_ref().is_some_and(|fault| fault.step == Step::ShimDied)
     }
 
     /// Creates the status of a container that failed because of the runtime.
@@ -208,9 +201,7 @@ pub fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>> {
     };
     // Most of these files need a single read.
     let mut text = Vec::with_capacity(1024);
-    file.take(FILE_BYTES_MAX)
-        .read_to_end(&mut text)
-        .during(Step::Shim, path.display())?;
+    file.take(FILE_BYTES_MAX).read_to_end(&mut text).during(Step::Shim, path.display())?;
     serde_json::from_slice(&text)
         .map(Some)
         .map_err(|error| RuntimeError::refuse(Step::ReadSpec, path.display(), error))
@@ -266,11 +257,7 @@ mod tests {
     fn start_time_is_parsed_after_any_command_name() {
         let fields = "S 1 2 3 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4242 999";
         for name in ["sh", "a b", "x) S 9 (y", ")"] {
-            assert_eq!(
-                start_ticks(&format!("17 ({name}) {fields}")),
-                Some(4242),
-                "{name}"
-            );
+            assert_eq!(start_ticks(&format!("17 ({name}) {fields}")), Some(4242), "{name}");
         }
         assert_eq!(start_ticks("17 sh"), None);
     }
@@ -279,13 +266,7 @@ mod tests {
     fn process_is_identified_by_pid_and_start_time() {
         let own = Process::of_pid(i32::try_from(std::process::id()).unwrap()).unwrap();
         assert!(own.exists());
-        assert!(
-            !Process {
-                start_ticks: own.start_ticks + 1,
-                ..own
-            }
-            .exists()
-        );
+        assert!(!Process { start_ticks: own.start_ticks + 1, ..own }.exists());
     }
 
     #[test]

@@ -36,9 +36,7 @@ pub(crate) enum Forked {
 
 fn check(result: libc::c_long) -> rustix::io::Result<libc::c_long> {
     if result == -1 {
-        let errno = std::io::Error::last_os_error()
-            .raw_os_error()
-            .unwrap_or(libc::EIO);
+        let errno = std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO);
         return Err(Errno::from_raw_os_error(errno));
     }
     Ok(result)
@@ -49,9 +47,7 @@ pub(crate) fn now_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     let nanoseconds = u64::try_from(now.tv_nsec).unwrap_or(0);
-    seconds
-        .saturating_mul(1_000_000_000)
-        .saturating_add(nanoseconds)
+    seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds)
 }
 
 /// Monotonic clock in milliseconds.
@@ -59,9 +55,7 @@ pub(crate) fn monotonic_ms() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     let nanoseconds = u64::try_from(now.tv_nsec).unwrap_or(0);
-    seconds
-        .saturating_mul(1000)
-        .saturating_add(nanoseconds / 1_000_000)
+    seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)
 }
 
 /// Month, day, hour, minute and second of a time in the time zone of this machine. Months start at 0.
@@ -74,13 +68,7 @@ pub(crate) fn local_time(seconds: u64) -> [i32; 5] {
         libc::localtime_r(&raw const time, &raw mut local);
         local
     };
-    [
-        local.tm_mon,
-        local.tm_mday,
-        local.tm_hour,
-        local.tm_min,
-        local.tm_sec,
-    ]
+    [local.tm_mon, local.tm_mday, local.tm_hour, local.tm_min, local.tm_sec]
 }
 
 /// Calls `clone3` like `fork`: the child continues in a copy of the memory. With `cgroup`, it is
@@ -100,11 +88,7 @@ pub(crate) fn clone3(flags: i32, cgroup: Option<BorrowedFd<'_>>) -> rustix::io::
     // SAFETY: no CLONE_VM, hence the child has its own copy of memory and stack; a process with one
     // thread holds no lock that another thread would have to release in the child.
     let pid = check(unsafe {
-        libc::syscall(
-            libc::SYS_clone3,
-            &raw const args,
-            size_of::<libc::clone_args>(),
-        )
+        libc::syscall(libc::SYS_clone3, &raw const args, size_of::<libc::clone_args>())
     })?;
     match i32::try_from(pid) {
         Ok(0) => Ok(Forked::Child),
@@ -118,9 +102,7 @@ pub(crate) fn fork() -> rustix::io::Result<Forked> {
     // SAFETY: a process with one thread holds no lock that another would have to release.
     match check(unsafe { libc::fork() }.into())? {
         0 => Ok(Forked::Child),
-        pid => Ok(Forked::Parent(
-            i32::try_from(pid).map_err(|_| Errno::RANGE)?,
-        )),
+        pid => Ok(Forked::Parent(i32::try_from(pid).map_err(|_| Errno::RANGE)?)),
     }
 }
 
@@ -133,9 +115,7 @@ pub(crate) fn fork_sibling() -> rustix::io::Result<Forked> {
     // one thread holds no lock that another would have to release.
     match check(unsafe { libc::syscall(libc::SYS_clone, flags, zero, zero, zero, zero) })? {
         0 => Ok(Forked::Child),
-        pid => Ok(Forked::Parent(
-            i32::try_from(pid).map_err(|_| Errno::RANGE)?,
-        )),
+        pid => Ok(Forked::Parent(i32::try_from(pid).map_err(|_| Errno::RANGE)?)),
     }
 }
 
@@ -207,10 +187,7 @@ pub(crate) fn unshare_thread_mounts() -> rustix::io::Result<()> {
 /// For a copy of the shim that ends by executing a program or by [`exit_now`]: the owners of the
 /// closed descriptors are never dropped, and must not be used again.
 pub(crate) fn close_all_but(keep: &[BorrowedFd<'_>]) -> rustix::io::Result<()> {
-    let mut keep: Vec<_> = keep
-        .iter()
-        .map(|fd| fd.as_raw_fd().cast_unsigned())
-        .collect();
+    let mut keep: Vec<_> = keep.iter().map(|fd| fd.as_raw_fd().cast_unsigned()).collect();
     keep.sort_unstable();
     let mut first = 0;
     for fd in keep {
@@ -243,12 +220,7 @@ pub(crate) fn load_seccomp(program: &[FilterInstruction]) -> rustix::io::Result<
     };
     // SAFETY: FilterInstruction has the layout of sock_filter, and the kernel copies the program.
     check(unsafe {
-        libc::syscall(
-            libc::SYS_seccomp,
-            libc::SECCOMP_SET_MODE_FILTER,
-            0,
-            &raw const program,
-        )
+        libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program)
     })
     .map(drop)
 }
@@ -327,12 +299,7 @@ pub(crate) fn signal_descriptor(signals: &[i32]) -> rustix::io::Result<OwnedFd> 
 /// Activates the loopback interface of the current network namespace.
 pub(crate) fn loopback_up() -> rustix::io::Result<()> {
     use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
-    let socket = socket_with(
-        AddressFamily::INET,
-        SocketType::DGRAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?;
+    let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
     // SAFETY: an all-zero ifreq is a valid one; the kernel reads and writes only within it.
     unsafe {
         let mut request: libc::ifreq = std::mem::zeroed();
@@ -409,10 +376,7 @@ pub(crate) fn set_capabilities(
         pid: i32,
     }
     const VERSION_3: u32 = 0x2008_0522;
-    let header = Header {
-        version: VERSION_3,
-        pid: 0,
-    };
+    let header = Header { version: VERSION_3, pid: 0 };
     let low = |mask: u64| (mask & u64::from(u32::MAX)) as u32;
     let high = |mask: u64| (mask >> 32) as u32;
     let sets = [
@@ -431,16 +395,8 @@ pub(crate) fn set_capabilities(
 pub(crate) fn drop_from_bounding_set(capability: u32) -> rustix::io::Result<()> {
     // SAFETY: takes plain numbers.
     check(
-        unsafe {
-            libc::prctl(
-                libc::PR_CAPBSET_DROP,
-                libc::c_ulong::from(capability),
-                0,
-                0,
-                0,
-            )
-        }
-        .into(),
+        unsafe { libc::prctl(libc::PR_CAPBSET_DROP, libc::c_ulong::from(capability), 0, 0, 0) }
+            .into(),
     )
     .map(drop)
 }
@@ -449,16 +405,8 @@ pub(crate) fn drop_from_bounding_set(capability: u32) -> rustix::io::Result<()> 
 pub(crate) fn is_in_bounding_set(capability: u32) -> rustix::io::Result<bool> {
     // SAFETY: takes plain numbers.
     check(
-        unsafe {
-            libc::prctl(
-                libc::PR_CAPBSET_READ,
-                libc::c_ulong::from(capability),
-                0,
-                0,
-                0,
-            )
-        }
-        .into(),
+        unsafe { libc::prctl(libc::PR_CAPBSET_READ, libc::c_ulong::from(capability), 0, 0, 0) }
+            .into(),
     )
     .map(|response| response == 1)
 }
@@ -484,11 +432,7 @@ pub(crate) fn become_subreaper() -> rustix::io::Result<()> {
 /// Executes a program. Returns only on errors.
 pub(crate) fn execve(path: &CStr, args: &[CString], env: &[CString]) -> Errno {
     let pointers = |strings: &[CString]| -> Vec<*const libc::c_char> {
-        strings
-            .iter()
-            .map(|text| text.as_ptr())
-            .chain([std::ptr::null()])
-            .collect()
+        strings.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
     };
     let (args, env) = (pointers(args), pointers(env));
     // SAFETY: path is a C string, args and env are null-terminated arrays of C strings that live
@@ -556,12 +500,8 @@ pub(crate) fn attach_device_program(
     };
     // SAFETY: the pointers in `load` are valid for the call, and the size given is the structure's.
     let program = unsafe {
-        let program = check(libc::syscall(
-            libc::SYS_bpf,
-            PROG_LOAD,
-            &raw const load,
-            size_of::<Load>(),
-        ))?;
+        let program =
+            check(libc::syscall(libc::SYS_bpf, PROG_LOAD, &raw const load, size_of::<Load>()))?;
         OwnedFd::from_raw_fd(i32::try_from(program).map_err(|_| Errno::RANGE)?)
     };
     let attach = Attach {
@@ -573,12 +513,7 @@ pub(crate) fn attach_device_program(
     };
     // SAFETY: both descriptors are open, and the size given is the structure's.
     check(unsafe {
-        libc::syscall(
-            libc::SYS_bpf,
-            PROG_ATTACH,
-            &raw const attach,
-            size_of::<Attach>(),
-        )
+        libc::syscall(libc::SYS_bpf, PROG_ATTACH, &raw const attach, size_of::<Attach>())
     })
     .map(drop)
 }

@@ -71,16 +71,10 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
             ));
         }
     };
-    let home = if home.starts_with('/') {
-        home
-    } else {
-        String::from("/")
-    };
+    let home = if home.starts_with('/') { home } else { String::from("/") };
     let explicit = group_part.filter(|group| !group.is_empty());
-    let names: Vec<&str> = explicit
-        .into_iter()
-        .chain(additional.iter().map(String::as_str))
-        .collect();
+    let names: Vec<&str> =
+        explicit.into_iter().chain(additional.iter().map(String::as_str)).collect();
     // With an explicit group, Docker ignores the user's group memberships.
     let member = explicit.is_none().then_some(name.as_str());
     let (found, member_of) = find_groups(&names, member, open)?;
@@ -90,18 +84,9 @@ pub(crate) fn resolve(text: &str, additional: &[String], open: Open<'_>) -> Resu
     groups.extend(found);
     dedup(&mut groups);
     if groups.len() > GROUPS_MAX {
-        return Err(RuntimeError::refuse(
-            Step::User,
-            wanted,
-            "it is in too many groups",
-        ));
+        return Err(RuntimeError::refuse(Step::User, wanted, "it is in too many groups"));
     }
-    Ok(User {
-        uid,
-        gid,
-        groups,
-        home,
-    })
+    Ok(User { uid, gid, groups, home })
 }
 
 /// Returns the IDs of these groups in order, and of those that contain `member`.
@@ -141,11 +126,8 @@ fn find_groups(
             "the image's /etc/group has no such group",
         )
     };
-    let found: Result<Vec<u32>> = names
-        .iter()
-        .zip(ids)
-        .map(|(name, id)| id.ok_or_else(|| missing(name)))
-        .collect();
+    let found: Result<Vec<u32>> =
+        names.iter().zip(ids).map(|(name, id)| id.ok_or_else(|| missing(name))).collect();
     Ok((found?, member_of))
 }
 
@@ -154,21 +136,16 @@ fn parse_id(text: &str) -> Result<Option<u32>> {
     if text.is_empty() {
         return Err(RuntimeError::refuse(Step::User, "\"\"", "an empty name"));
     }
-    let is_number = text
-        .strip_prefix('-')
-        .unwrap_or(text)
-        .bytes()
-        .all(|byte| byte.is_ascii_digit());
+    let is_number =
+        text.strip_prefix('-').unwrap_or(text).bytes().all(|byte| byte.is_ascii_digit());
     if !is_number {
         return Ok(None);
     }
     match text.parse::<u32>() {
         Ok(id) if id <= ID_MAX => Ok(Some(id)),
-        Ok(_) | Err(_) => Err(RuntimeError::refuse(
-            Step::User,
-            text,
-            format!("IDs must be 0 to {ID_MAX}"),
-        )),
+        Ok(_) | Err(_) => {
+            Err(RuntimeError::refuse(Step::User, text, format!("IDs must be 0 to {ID_MAX}")))
+        }
     }
 }
 
@@ -263,11 +240,7 @@ big:x:4294967295:web
             ("1000", &[], Some((1000, 1001, &[1001, 33, 4], "/srv/web"))),
             ("web:www", &[], Some((1000, 33, &[33], "/srv/web"))),
             ("web:7", &[], Some((1000, 7, &[7], "/srv/web"))),
-            (
-                "web",
-                &["www", "99"],
-                Some((1000, 1001, &[1001, 33, 4, 99], "/srv/web")),
-            ),
+            ("web", &["www", "99"], Some((1000, 1001, &[1001, 33, 4, 99], "/srv/web"))),
             ("4242", &[], Some((4242, 0, &[0], "/"))),
             ("4242:33", &[], Some((4242, 33, &[33], "/"))),
             ("nohome", &[], Some((1002, 1002, &[1002], "/"))),

@@ -38,10 +38,7 @@ impl Default for IdRange {
     /// services.
     fn default() -> Self {
         let start = 0x7800_0000;
-        Self {
-            start,
-            count: ID_MAX - start + 1,
-        }
+        Self { start, count: ID_MAX - start + 1 }
     }
 }
 
@@ -79,10 +76,7 @@ impl fmt::Display for IdRange {
 
 impl From<IdRange> for archive::Ids {
     fn from(ids: IdRange) -> Self {
-        Self {
-            first: ids.start,
-            count: ids.count,
-        }
+        Self { first: ids.start, count: ids.count }
     }
 }
 
@@ -98,20 +92,14 @@ impl IdRange {
         if id < self.count {
             return Ok(self.start + id);
         }
-        let reason = format!(
-            "containers of this node can use the IDs 0 to {}",
-            self.count - 1
-        );
+        let reason = format!("containers of this node can use the IDs 0 to {}", self.count - 1);
         Err(RuntimeError::refuse(Step::User, id, reason))
     }
 
     /// The owner of an overlapping range in `/etc/subuid` or `/etc/subgid`, whose processes could
     /// control containers. Ranges of `swarmd` are reserved for it.
     pub(crate) fn other_owner(self, subordinate_ids: &str) -> Option<&str> {
-        let (start, end) = (
-            u64::from(self.start),
-            u64::from(self.start) + u64::from(self.count),
-        );
+        let (start, end) = (u64::from(self.start), u64::from(self.start) + u64::from(self.count));
         subordinate_ids.lines().find_map(|line| {
             let mut fields = line.trim().split(':');
             let owner = fields.next().filter(|owner| *owner != "swarmd")?;
@@ -252,10 +240,7 @@ pub(crate) fn join(process: &OwnedFd) -> Result<()> {
 /// namespace to the limits of its creator, which must not restrict `--ulimit`.
 fn clone_unlimited(has_network: bool) -> rustix::io::Result<Forked> {
     const SUMMED: [Resource; 3] = [Resource::Memlock, Resource::Msgqueue, Resource::Sigpending];
-    let unlimited = Rlimit {
-        current: None,
-        maximum: None,
-    };
+    let unlimited = Rlimit { current: None, maximum: None };
     let before = SUMMED.map(getrlimit);
     for resource in SUMMED {
         // Without the right to raise it, the inherited limit applies.
@@ -289,11 +274,7 @@ mod tests {
             ("", None),
         ] {
             let range = text.parse::<IdRange>().ok();
-            assert_eq!(
-                range.map(|range| range.to_string()).as_deref(),
-                expected,
-                "{text}"
-            );
+            assert_eq!(range.map(|range| range.to_string()).as_deref(), expected, "{text}");
         }
     }
 

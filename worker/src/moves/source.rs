@@ -37,39 +37,24 @@ impl VolumeTransfer for VolumeMoves {
         let id = request.get_ref().move_id;
         let order =
             tokio::time::timeout(ORDER_WAIT_MAX, self.until(id, |order| order.is_some())).await;
-        let order = order
-            .ok()
-            .flatten()
-            .filter(|order| may_read(order, self.node, caller));
+        let order = order.ok().flatten().filter(|order| may_read(order, self.node, caller));
         let order = order
             .ok_or_else(|| Status::permission_denied("the source has no order for this move"))?;
-        self.note_idle_users()
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
+        self.note_idle_users().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let outgoing = self.volumes.begin_send(id, &order.volumes);
         let outgoing = outgoing.map_err(|error| Status::failed_precondition(chain(&error)))?;
         let (chunks, stream) = mpsc::channel(CHUNKS_MAX);
-        let link = Link {
-            moves: self.clone(),
-            id,
-            chunks,
-            runtime: Handle::current(),
-        };
+        let link = Link { moves: self.clone(), id, chunks, runtime: Handle::current() };
         // It ends with the stream or the move. After a panic, the target notices that the stream is incomplete.
         let send = move || {
-            let writer = ChunkWriter {
-                link: &link,
-                chunk: Vec::new(),
-            };
+            let writer = ChunkWriter { link: &link, chunk: Vec::new() };
             if let Err(error) = outgoing.send(writer, || link.phase()) {
                 // The target may have disconnected.
                 drop(link.send(Err(Status::aborted(chain(&error)))));
             }
         };
         let thread = std::thread::Builder::new().name("volume move".to_owned());
-        thread
-            .spawn(send)
-            .map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        thread.spawn(send).map_err(|error| Status::resource_exhausted(error.to_string()))?;
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -89,10 +74,7 @@ struct Link {
 impl Link {
     /// The phase of the move; `None` if the target has disconnected.
     fn phase(&self) -> Option<MovePhase> {
-        let order = self
-            .moves
-            .order(self.id)
-            .filter(|_| !self.chunks.is_closed());
+        let order = self.moves.order(self.id).filter(|_| !self.chunks.is_closed());
         order.map(|order| order.phase)
     }
 
@@ -105,11 +87,7 @@ impl Link {
                 _ = self.moves.decision(self.id) => false,
             }
         });
-        if is_sent {
-            Ok(())
-        } else {
-            Err(io::ErrorKind::BrokenPipe.into())
-        }
+        if is_sent { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }
 }
 
@@ -160,11 +138,7 @@ mod tests {
                 phase,
                 addr: None,
             };
-            assert_eq!(
-                may_read(&order, node, caller),
-                expected,
-                "{node} {caller:?} {phase:?}"
-            );
+            assert_eq!(may_read(&order, node, caller), expected, "{node} {caller:?} {phase:?}");
         }
     }
 }

@@ -24,26 +24,17 @@ impl VolumeMoves {
             return Err("the target has restarted".to_owned());
         }
         let id = order.id;
-        self.note_idle_users()
-            .await
-            .map_err(|error| error.to_string())?;
+        self.note_idle_users().await.map_err(|error| error.to_string())?;
         let incoming = self.volumes.begin_receive(id, &order.volumes);
         let incoming = incoming.map_err(|error| chain(&error))?;
         let addr = order.addr.ok_or("the address of the source is unknown")?;
         let channel = self.peers.dial(order.from, addr).await;
         let channel = channel.map_err(|error| {
-            format!(
-                "failed to connect to the source at {addr}: {}",
-                chain(&*error)
-            )
+            format!("failed to connect to the source at {addr}: {}", chain(&*error))
         })?;
         let mut client = VolumeTransferClient::new(channel);
-        let response = client
-            .read_volumes(ReadVolumesRequest { move_id: id })
-            .await;
-        let mut messages = response
-            .map_err(|status| status.message().to_owned())?
-            .into_inner();
+        let response = client.read_volumes(ReadVolumesRequest { move_id: id }).await;
+        let mut messages = response.map_err(|status| status.message().to_owned())?.into_inner();
 
         let (feed, input) = chunk_channel();
         let receiving = on_thread(move || incoming.receive(BufReader::new(input)));

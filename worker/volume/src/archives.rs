@@ -43,11 +43,7 @@ impl VolumeStore {
             state.check_not_moving(&volume)?;
         }
         let reservation = Reservation::new(&self.shared, &mut state, name, Purpose::Export)?;
-        Ok(Export {
-            store: self.clone(),
-            volume,
-            _reservation: reservation,
-        })
+        Ok(Export { store: self.clone(), volume, _reservation: reservation })
     }
 
     /// The volumes whose containers are paused for an export.
@@ -70,11 +66,7 @@ impl VolumeStore {
             state.check_idle(name)?;
             Reservation::new(&self.shared, &mut state, name, Purpose::Import)?
         };
-        let import = Import {
-            store: self.clone(),
-            reservation,
-            may_replace,
-        };
+        let import = Import { store: self.clone(), reservation, may_replace };
         import.existing()?;
         Ok(import)
     }
@@ -83,11 +75,7 @@ impl VolumeStore {
 impl Export {
     /// Whether a container can write to the volume.
     pub fn is_in_use(&self) -> bool {
-        self.store
-            .shared
-            .lock()
-            .check_idle(&self.volume.name)
-            .is_err()
+        self.store.shared.lock().check_idle(&self.volume.name).is_err()
     }
 
     /// Lets no further container start to use the volume, and returns those that the caller must pause.
@@ -104,9 +92,7 @@ impl Export {
     /// Lets containers start again.
     pub fn end_pause(&self) {
         let mut state = self.store.shared.lock();
-        state
-            .reserved
-            .insert(self.volume.name.clone(), Purpose::QuietExport);
+        state.reserved.insert(self.volume.name.clone(), Purpose::QuietExport);
     }
 
     /// Whether a container has started since [`Self::end_pause`].
@@ -147,9 +133,7 @@ impl Import {
     fn extract(&self, archive: impl Read) -> Result<(), Error> {
         let (directory, name) = (&self.store.shared.directory, &self.reservation.name);
         let (data, replaced) = directory.begin_import(name)?;
-        let mut tar = TarReader::new(archive, ARCHIVE)
-            .with_all_holes()
-            .with_acls();
+        let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes().with_acls();
         archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
         // This also waits for the client: one that fails after the end of the archive has not confirmed it.
         tar.require_only_padding()?;
@@ -201,8 +185,5 @@ impl Import {
 }
 
 fn named(name: &str) -> NewVolume {
-    NewVolume {
-        name: name.to_owned(),
-        ..NewVolume::default()
-    }
+    NewVolume { name: name.to_owned(), ..NewVolume::default() }
 }

@@ -115,9 +115,7 @@ impl VolumeStore {
             let mut state = self.shared.lock();
             let volumes = requests.iter().map(|request| request.volume_name(task));
             let volumes: BTreeSet<String> = volumes.collect();
-            volumes
-                .iter()
-                .try_for_each(|name| state.check_present(name))?;
+            volumes.iter().try_for_each(|name| state.check_present(name))?;
             for name in &volumes {
                 if state.reserved.get(name) == Some(&Purpose::QuietExport) {
                     state.reserved.insert(name.clone(), Purpose::Export);
@@ -154,15 +152,9 @@ impl VolumeStore {
             let data = local::data(&name, options).await?;
             return Ok(request.mount(data, options, copy));
         }
-        let new = NewVolume {
-            name,
-            labels: request.options.labels.clone(),
-            ..NewVolume::default()
-        };
-        let volume = Volume {
-            owner: Some(task),
-            ..Volume::new(new, false)
-        };
+        let new =
+            NewVolume { name, labels: request.options.labels.clone(), ..NewVolume::default() };
+        let volume = Volume { owner: Some(task), ..Volume::new(new, false) };
         let shared = Arc::clone(&self.shared);
         let data = blocking(move || -> Result<PathBuf, Error> {
             let _writing = shared.begin_write();
@@ -272,9 +264,7 @@ impl VolumeStore {
                 state.unmounting.insert(key.clone(), unmounting.clone());
                 self.shared.tasks.spawn(async move {
                     let _done = unmounting.done.drop_guard();
-                    Arc::clone(&shared)
-                        .unmount(volume, task, unmounting.hurry)
-                        .await;
+                    Arc::clone(&shared).unmount(volume, task, unmounting.hurry).await;
                     shared.lock().unmounting.remove(&key);
                 });
             }
@@ -374,9 +364,7 @@ impl Shared {
                 }
                 Err(error) => {
                     tracing::warn!(volume = name, %error, "failed to unmount volume, retrying");
-                    hurry
-                        .run_until_cancelled(tokio::time::sleep(UNMOUNT_PAUSE))
-                        .await;
+                    hurry.run_until_cancelled(tokio::time::sleep(UNMOUNT_PAUSE)).await;
                 }
             }
         }

@@ -74,10 +74,7 @@ impl Directory {
                 continue;
             };
             for name in names(&tasks.join(&task))? {
-                volumes.push(Volume {
-                    owner: Some(owner),
-                    ..plain(name)
-                });
+                volumes.push(Volume { owner: Some(owner), ..plain(name) });
             }
         }
         for volume in volumes.iter_mut().filter(|volume| volume.created_at == 0) {
@@ -270,14 +267,8 @@ fn is_newer(text: &[u8]) -> bool {
 }
 
 fn plain(name: String) -> Volume {
-    let new = NewVolume {
-        name,
-        ..NewVolume::default()
-    };
-    Volume {
-        created_at: 0,
-        ..Volume::new(new, false)
-    }
+    let new = NewVolume { name, ..NewVolume::default() };
+    Volume { created_at: 0, ..Volume::new(new, false) }
 }
 
 /// Creates a directory that all users of a container can read, as Docker does.

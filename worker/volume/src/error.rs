@@ -90,12 +90,8 @@ impl Error {
         let first: &(dyn std::error::Error + 'static) = self;
         let causes = std::iter::successors(Some(first), |&cause| cause.source());
         let mut errors = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>());
-        errors.any(|error| {
-            matches!(
-                error.kind(),
-                ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-            )
-        })
+        errors
+            .any(|error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
     }
 }
 

@@ -23,16 +23,11 @@ pub(crate) fn bound_directory(options: &Labels) -> Option<PathBuf> {
 
 /// Returns the data that the options describe.
 pub(crate) async fn data(volume: &str, options: &Labels) -> Result<VolumeData, Error> {
-    let invalid = |problem: String| Error::InvalidDriver {
-        volume: volume.to_owned(),
-        problem,
-    };
+    let invalid = |problem: String| Error::InvalidDriver { volume: volume.to_owned(), problem };
     if let Some(path) = bound_directory(options) {
         return match path.is_absolute() {
             true => Ok(VolumeData::HostDirectory(path)),
-            false => Err(invalid(format!(
-                "the device {path:?} must be an absolute path"
-            ))),
+            false => Err(invalid(format!("the device {path:?} must be an absolute path"))),
         };
     }
     let option = |key| options.get(key).cloned().unwrap_or_default();
@@ -41,11 +36,7 @@ pub(crate) async fn data(volume: &str, options: &Labels) -> Result<VolumeData, E
         None => options,
         Some(host) => with_address(&options, &host).await.map_err(invalid)?,
     };
-    Ok(VolumeData::FileSystem(FileSystem {
-        fs_type,
-        device,
-        options,
-    }))
+    Ok(VolumeData::FileSystem(FileSystem { fs_type, device, options }))
 }
 
 /// Whether the options make the volume read-only.
@@ -61,10 +52,7 @@ fn server(fs_type: &str, device: &str, options: &str) -> Option<String> {
             Some(rest) => rest.split_once(']')?.0,
             None => device.split_once(':')?.0,
         },
-        "cifs" | "smb3" => device
-            .trim_start_matches(['/', '\\'])
-            .split(['/', '\\'])
-            .next()?,
+        "cifs" | "smb3" => device.trim_start_matches(['/', '\\']).split(['/', '\\']).next()?,
         _ => return None,
     };
     let mut options = options.split(',');
@@ -81,14 +69,10 @@ async fn with_address(options: &str, host: &str) -> Result<String, String> {
             let found = found.map_err(|_| format!("no address found for {host:?} in time"))?;
             let found = found.map_err(|error| format!("no address found for {host:?}: {error}"));
             let first = found?.next();
-            first
-                .ok_or_else(|| format!("no address found for {host:?}"))?
-                .ip()
+            first.ok_or_else(|| format!("no address found for {host:?}"))?.ip()
         }
     };
-    let others = options
-        .split(',')
-        .filter(|option| !option.starts_with("addr="));
+    let others = options.split(',').filter(|option| !option.starts_with("addr="));
     let others = others.filter(|option| !option.is_empty());
     Ok(others.fold(format!("addr={address}"), |all, option| all + "," + option))
 }
@@ -106,20 +90,10 @@ mod tests {
     #[tokio::test]
     async fn options_describe_file_systems() {
         for (fs_type, device, o, expected) in [
-            (
-                "nfs",
-                ":/srv",
-                "addr=10.0.0.1,rw,nolock",
-                "addr=10.0.0.1,rw,nolock",
-            ),
+            ("nfs", ":/srv", "addr=10.0.0.1,rw,nolock", "addr=10.0.0.1,rw,nolock"),
             ("nfs", "10.0.0.2:/srv", "", "addr=10.0.0.2"),
             ("nfs4", "[fd00::1]:/srv", "ro", "addr=fd00::1,ro"),
-            (
-                "cifs",
-                "//10.0.0.3/share",
-                "username=u",
-                "addr=10.0.0.3,username=u",
-            ),
+            ("cifs", "//10.0.0.3/share", "username=u", "addr=10.0.0.3,username=u"),
             ("tmpfs", "tmpfs", "size=1m", "size=1m"),
             ("ext4", "/dev/sdb", "", ""),
         ] {
@@ -139,9 +113,7 @@ mod tests {
             let bound = data("x", &options(fs_type, "/srv", o)).await.unwrap();
             assert_eq!(bound, VolumeData::HostDirectory("/srv".into()));
         }
-        let error = data("x", &options("none", "srv", "bind"))
-            .await
-            .unwrap_err();
+        let error = data("x", &options("none", "srv", "bind")).await.unwrap_err();
         let expected = "volume x: the device \"srv\" must be an absolute path";
         assert_eq!(error.to_string(), expected);
         assert!(is_read_only(&options("none", "/srv", "bind,ro")));

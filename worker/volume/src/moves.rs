@@ -53,10 +53,7 @@ impl VolumeStore {
         let is_same = moves.keys().eq(ids);
         moves.retain(|id, _| ids.contains(id));
         for &id in ids {
-            moves.entry(id).or_insert_with(|| MoveReport {
-                id,
-                ..MoveReport::default()
-            });
+            moves.entry(id).or_insert_with(|| MoveReport { id, ..MoveReport::default() });
         }
         drop(state);
         if !is_same {
@@ -66,12 +63,7 @@ impl VolumeStore {
 
     /// Changes the progress of this node in one of its moves.
     pub fn report_move(&self, id: u64, change: impl FnOnce(&mut MoveReport)) {
-        if let Some(report) = self
-            .shared
-            .lock()
-            .moves
-            .as_mut()
-            .and_then(|moves| moves.get_mut(&id))
+        if let Some(report) = self.shared.lock().moves.as_mut().and_then(|moves| moves.get_mut(&id))
         {
             change(report);
         }
@@ -81,12 +73,7 @@ impl VolumeStore {
     /// The progress for the managers. Call this before [`Self::describe`], so that the volumes are not older.
     pub fn describe_moves(&self) -> Vec<MoveReport> {
         let state = self.shared.lock();
-        state
-            .moves
-            .iter()
-            .flat_map(|moves| moves.values())
-            .cloned()
-            .collect()
+        state.moves.iter().flat_map(|moves| moves.values()).cloned().collect()
     }
 
     /// Locks the copies on the source of a switched move that have no fence, because an import has replaced
@@ -112,10 +99,7 @@ impl VolumeStore {
                 });
             }
             if let Some(volume) = state.volumes.get_mut(name) {
-                volume.fence = Some(Fence {
-                    id,
-                    is_incoming: false,
-                });
+                volume.fence = Some(Fence { id, is_incoming: false });
             }
         }
         Ok(())
@@ -136,19 +120,15 @@ impl VolumeStore {
         let fenced: Vec<(Volume, Fence)> = {
             let state = shared.lock();
             let transfers = [Purpose::Send(id), Purpose::Receive(id)];
-            if let Some((name, purpose)) = state
-                .reserved
-                .iter()
-                .find(|(_, purpose)| transfers.contains(purpose))
+            if let Some((name, purpose)) =
+                state.reserved.iter().find(|(_, purpose)| transfers.contains(purpose))
             {
                 return Err(purpose.busy(name));
             }
             let volumes = state.volumes.values();
             let fenced = volumes.filter_map(|volume| Some((volume, volume.fence?)));
             let fenced = fenced.filter(|(_, fence)| fence.id == id);
-            fenced
-                .map(|(volume, fence)| (volume.clone(), fence))
-                .collect()
+            fenced.map(|(volume, fence)| (volume.clone(), fence)).collect()
         };
         for (mut volume, fence) in fenced {
             if fence.is_incoming && !is_switched {
@@ -161,19 +141,14 @@ impl VolumeStore {
                 let old = old_copy_name(&volume.name, id);
                 directory.rename(&volume.name, &old)?;
                 let mut state = shared.lock();
-                state
-                    .volumes
-                    .remove(&std::mem::replace(&mut volume.name, old));
+                state.volumes.remove(&std::mem::replace(&mut volume.name, old));
                 state.volumes.insert(volume.name.clone(), volume.clone());
             }
             // After a crash, the old copy must not have its former name without a fence.
             directory.sync()?;
             directory.remove_fence(&volume.name)?;
             volume.fence = None;
-            shared
-                .lock()
-                .volumes
-                .insert(volume.name.clone(), volume.clone());
+            shared.lock().volumes.insert(volume.name.clone(), volume.clone());
             if is_switched {
                 self.report("move", &volume);
             }
@@ -196,9 +171,8 @@ impl VolumeStore {
 
     fn is_any_arriving(&self, requests: &[VolumeRequest]) -> bool {
         let state = self.shared.lock();
-        let mut fences = requests
-            .iter()
-            .filter_map(|request| state.volumes.get(&request.name)?.fence);
+        let mut fences =
+            requests.iter().filter_map(|request| state.volumes.get(&request.name)?.fence);
         fences.any(|fence| fence.is_incoming)
     }
 

@@ -47,10 +47,7 @@ impl Default for PluginOptions {
     fn default() -> Self {
         Self {
             dir: PathBuf::from("/run/docker/plugins"),
-            spec_dirs: vec![
-                "/etc/docker/plugins".into(),
-                "/usr/lib/docker/plugins".into(),
-            ],
+            spec_dirs: vec!["/etc/docker/plugins".into(), "/usr/lib/docker/plugins".into()],
             change_max: Duration::from_secs(120),
             query_max: Duration::from_secs(10),
         }
@@ -102,11 +99,7 @@ struct Named {
 
 impl Plugins {
     pub(crate) fn new(options: PluginOptions, state_dir: PathBuf) -> Self {
-        Self {
-            options,
-            state_dir,
-            managed: Managed::default(),
-        }
+        Self { options, state_dir, managed: Managed::default() }
     }
 
     /// Creates a volume, unless the plugin has it: many refuse that, or order a second disk. Returns whether other nodes reach the same data.
@@ -121,27 +114,17 @@ impl Plugins {
         let (nothing, queried) = (Labels::new(), self.options.query_max);
         // The configuration of a managed plugin has its kind, so it need not know this request.
         if plugin.managed.is_none() {
-            let activated = plugin
-                .call("Plugin.Activate", &nothing, doing, queried)
-                .await?;
+            let activated = plugin.call("Plugin.Activate", &nothing, doing, queried).await?;
             if !activated.implements.iter().any(|it| it == "VolumeDriver") {
                 return Err(plugin.failed(doing, "it is not a volume driver"));
             }
         }
-        let call = VolumeCall {
-            name,
-            id: "",
-            opts: Some(options),
-        };
+        let call = VolumeCall { name, id: "", opts: Some(options) };
         if !plugin.has_volume(name, queried).await? {
-            plugin
-                .call("VolumeDriver.Create", &call, doing, self.options.change_max)
-                .await?;
+            plugin.call("VolumeDriver.Create", &call, doing, self.options.change_max).await?;
         }
         // Old plugins do not have this request.
-        let capabilities = plugin
-            .call("VolumeDriver.Capabilities", &nothing, doing, queried)
-            .await;
+        let capabilities = plugin.call("VolumeDriver.Capabilities", &nothing, doing, queried).await;
         Ok(capabilities.is_ok_and(|response| response.capabilities.scope == "global"))
     }
 
@@ -149,9 +132,7 @@ impl Plugins {
     pub(crate) async fn mount(&self, driver: &str, name: &str, id: &str) -> Result<PathBuf, Error> {
         let doing = "mount a volume";
         let plugin = self.plugin(driver, doing).await?;
-        let response = self
-            .change(&plugin, "VolumeDriver.Mount", name, id, doing)
-            .await?;
+        let response = self.change(&plugin, "VolumeDriver.Mount", name, id, doing).await?;
         let path = PathBuf::from(response.mountpoint.unwrap_or_default());
         let problem = |problem: &str| Err(plugin.failed(doing, &format!("{path:?} {problem}")));
         if !path.is_absolute() || path.components().any(|it| it == Component::ParentDir) {
@@ -218,10 +199,7 @@ impl Plugins {
         let Ok(plugin) = self.plugin(driver, "find a volume").await else {
             return false;
         };
-        matches!(
-            plugin.has_volume(name, self.options.query_max).await,
-            Ok(false)
-        )
+        matches!(plugin.has_volume(name, self.options.query_max).await, Ok(false))
     }
 
     async fn change(
@@ -232,14 +210,8 @@ impl Plugins {
         id: &str,
         doing: &'static str,
     ) -> Result<Response, Error> {
-        let call = VolumeCall {
-            name,
-            id,
-            opts: None,
-        };
-        plugin
-            .call(method, &call, doing, self.options.change_max)
-            .await
+        let call = VolumeCall { name, id, opts: None };
+        plugin.call(method, &call, doing, self.options.change_max).await
     }
 
     /// Finds a plugin. Waits for a managed one that is starting.
@@ -251,11 +223,7 @@ impl Plugins {
             None => discovery::socket(&self.options, name),
         };
         let socket = socket.map_err(|reason| failed(name, doing, &reason))?;
-        Ok(Plugin {
-            name,
-            socket,
-            managed,
-        })
+        Ok(Plugin { name, socket, managed })
     }
 }
 
@@ -365,9 +333,7 @@ fn lenient(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
-            fields
-                .map(|(key, value)| (key.to_lowercase(), lenient(value)))
-                .collect()
+            fields.map(|(key, value)| (key.to_lowercase(), lenient(value))).collect()
         }
         Value::Array(items) => items.into_iter().map(lenient).collect(),
         other => other,

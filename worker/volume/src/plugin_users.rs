@@ -28,10 +28,7 @@ impl VolumeStore {
         // Mounts are recorded under this lock before they are requested.
         let state = self.shared.lock();
         for volume in state.volumes.values().filter(|it| it.driver == name) {
-            let mut users = volume
-                .mounted_for
-                .iter()
-                .filter_map(|it| state.users.get(it));
+            let mut users = volume.mounted_for.iter().filter_map(|it| state.users.get(it));
             if let Some(user) = users.find(|user| user.activity != Activity::Idle) {
                 return Err(Error::InUse {
                     volume: volume.name.clone(),

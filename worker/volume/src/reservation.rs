@@ -37,10 +37,7 @@ impl Purpose {
             Self::PausedExport | Self::QuietExport | Self::Export => "exported",
             Self::Send(_) | Self::Receive(_) => "moved",
         };
-        Error::Busy {
-            volume: volume.to_owned(),
-            reason: format!("it is being {activity}"),
-        }
+        Error::Busy { volume: volume.to_owned(), reason: format!("it is being {activity}") }
     }
 }
 
@@ -63,10 +60,7 @@ impl Reservation {
             return Err(other.busy(name));
         }
         state.reserved.insert(name.to_owned(), purpose);
-        Ok(Self {
-            shared: Arc::clone(shared),
-            name: name.to_owned(),
-        })
+        Ok(Self { shared: Arc::clone(shared), name: name.to_owned() })
     }
 }
 

@@ -40,11 +40,8 @@ impl Shadow {
         }
         let sender = Sender::new(&OsRandom.bytes()).map_err(failed_to("copy", &source))?;
         let (path, replaced) = directory.begin_import(&volume.name)?;
-        let receiver = Receiver::new(
-            &path,
-            &replaced,
-            &format!("the copy of volume {}", volume.name),
-        )?;
+        let receiver =
+            Receiver::new(&path, &replaced, &format!("the copy of volume {}", volume.name))?;
         Ok(Some(Self {
             store: store.clone(),
             name: volume.name.clone(),
@@ -91,10 +88,7 @@ impl Shadow {
             });
             let sending = sending.map_err(failed_to("copy", source))?;
             let received = receiver.pass(&mut BufReader::with_capacity(BUFFER_BYTES, reader));
-            match sending
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            {
+            match sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
                 // The other side only notices the end of the pipe.
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                     Err(failed_to("copy", source)(error).into())

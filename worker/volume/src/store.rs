@@ -102,8 +102,7 @@ impl State {
         self.volumes.remove(&volume.name);
         if !volume.labels.contains_key(ANONYMOUS_LABEL) {
             self.removed.push_back(volume.name.clone());
-            self.removed
-                .drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+            self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
         }
     }
 
@@ -115,11 +114,7 @@ impl State {
             (None, Some(task)) => (task.to_string(), false),
             (None, None) => return Ok(()),
         };
-        Err(Error::InUse {
-            volume: volume.name.clone(),
-            user,
-            is_local,
-        })
+        Err(Error::InUse { volume: volume.name.clone(), user, is_local })
     }
 
     pub(crate) fn find(&self, name: &str) -> Result<&Volume, Error> {
@@ -219,9 +214,7 @@ impl VolumeStore {
         let directory = Directory::open(dir)?;
         let volumes = directory.read()?.into_iter();
         let state = State {
-            volumes: volumes
-                .map(|volume| (volume.name.clone(), volume))
-                .collect(),
+            volumes: volumes.map(|volume| (volume.name.clone(), volume)).collect(),
             ..State::default()
         };
         // The directory of all state of the node.
@@ -254,10 +247,7 @@ impl VolumeStore {
     /// The names of the anonymous volumes of a task.
     pub fn owned_by(&self, task: TaskId) -> BTreeSet<String> {
         let state = self.shared.lock();
-        let owned = state
-            .volumes
-            .values()
-            .filter(|volume| volume.owner == Some(task));
+        let owned = state.volumes.values().filter(|volume| volume.owner == Some(task));
         owned.map(|volume| volume.name.clone()).collect()
     }
 
@@ -292,9 +282,7 @@ impl VolumeStore {
     pub fn list(&self) -> Vec<VolumeSummary> {
         let state = self.shared.lock();
         let volumes = state.volumes.values();
-        volumes
-            .map(|volume| self.shared.summary(&state, volume))
-            .collect()
+        volumes.map(|volume| self.shared.summary(&state, volume)).collect()
     }
 
     /// Returns a volume. Blocks.
@@ -308,29 +296,20 @@ impl VolumeStore {
         let mut found = BTreeMap::new();
         for (driver, names) in self.shared.plugins.volumes().await {
             for name in names {
-                let mut new = NewVolume {
-                    name: name.clone(),
-                    ..NewVolume::default()
-                };
+                let mut new = NewVolume { name: name.clone(), ..NewVolume::default() };
                 new.driver.name.clone_from(&driver);
                 found.entry(name).or_insert(Volume::new(new, false));
             }
         }
         let state = self.shared.lock();
         found.retain(|name, _| !state.volumes.contains_key(name));
-        found
-            .values()
-            .map(|volume| self.shared.summary(&state, volume))
-            .collect()
+        found.values().map(|volume| self.shared.summary(&state, volume)).collect()
     }
 
     /// Makes a volume one of this node, if only its plugin knows it.
     pub async fn adopt(&self, name: &str) -> Result<(), Error> {
         let is_known = self.shared.lock().volumes.contains_key(name);
-        let mut new = NewVolume {
-            name: name.to_owned(),
-            ..NewVolume::default()
-        };
+        let mut new = NewVolume { name: name.to_owned(), ..NewVolume::default() };
         if !is_known
             && new.check().is_ok()
             && let Some(driver) = self.shared.plugins.owner_of(name).await
@@ -368,10 +347,7 @@ impl VolumeStore {
             if let Some(volume) = state.volumes.get(&new.name) {
                 return match volume.has_driver(&new.driver) {
                     true => Ok(volume.clone()),
-                    false => Err(Error::Exists {
-                        volume: new.name,
-                        driver: volume.driver.clone(),
-                    }),
+                    false => Err(Error::Exists { volume: new.name, driver: volume.driver.clone() }),
                 };
             }
         }
@@ -387,10 +363,7 @@ impl VolumeStore {
             None => {
                 new.driver.name = self.shared.plugins.managed.driver(&new.driver.name);
                 let (driver, options) = (&new.driver.name, &new.driver.options);
-                self.shared
-                    .plugins
-                    .create(driver, &new.name, options)
-                    .await?
+                self.shared.plugins.create(driver, &new.name, options).await?
             }
         };
         let (this, volume) = (self.clone(), Volume::new(new, is_shared));

@@ -24,10 +24,9 @@ impl NewVolume {
         if !is_valid_volume_name(&self.name) {
             return Err(Error::InvalidName(self.name.clone()));
         }
-        self.driver.check().map_err(|problem| Error::InvalidDriver {
-            volume: self.name.clone(),
-            problem,
-        })
+        self.driver
+            .check()
+            .map_err(|problem| Error::InvalidDriver { volume: self.name.clone(), problem })
     }
 }
 
@@ -126,11 +125,7 @@ impl Volume {
 
     /// Fails unless its files are in the directory of the store.
     pub(crate) fn check_directory(&self) -> Result<(), Error> {
-        if self.has_directory() {
-            Ok(())
-        } else {
-            Err(Error::External(self.name.clone()))
-        }
+        if self.has_directory() { Ok(()) } else { Err(Error::External(self.name.clone())) }
     }
 
     /// Whether its files are in the directory of the store.

@@ -15,10 +15,7 @@ fn open(dir: &Path) -> VolumeStore {
 
 /// Creates a volume with the file `text`, and returns its directory.
 async fn create(store: &VolumeStore, name: &str, text: &str) -> PathBuf {
-    let new = NewVolume {
-        name: name.to_owned(),
-        ..NewVolume::default()
-    };
+    let new = NewVolume { name: name.to_owned(), ..NewVolume::default() };
     store.create(new).await.unwrap();
     let data = data(store, name);
     std::fs::write(data.join("text"), text).unwrap();
@@ -49,10 +46,7 @@ fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
 }
 
 fn import(store: &VolumeStore, name: &str, may_replace: bool, archive: &[u8]) -> Result<(), Error> {
-    store
-        .begin_import(name, may_replace)?
-        .read(archive)
-        .map(drop)
+    store.begin_import(name, may_replace)?.read(archive).map(drop)
 }
 
 #[tokio::test]
@@ -72,19 +66,10 @@ async fn imported_volume_equals_the_exported_one() {
     let to = data(&store, "copy");
     let describe = |path: PathBuf| {
         let found = path.symlink_metadata().unwrap();
-        (
-            found.mode(),
-            found.uid(),
-            found.nlink(),
-            found.modified().unwrap(),
-        )
+        (found.mode(), found.uid(), found.nlink(), found.modified().unwrap())
     };
     for name in ["", "text", "same", "link", "sparse"] {
-        assert_eq!(
-            describe(to.join(name)),
-            describe(from.join(name)),
-            "{name:?}"
-        );
+        assert_eq!(describe(to.join(name)), describe(from.join(name)), "{name:?}");
     }
     assert!(to.join("sparse").metadata().unwrap().blocks() < 1024);
     assert_eq!(export(&store, "copy"), archive);
@@ -148,36 +133,21 @@ async fn permissions_of_samba_and_lists_of_tar_are_kept() {
     if setxattr(&from, "security.NTACL", b"4", XattrFlags::empty()).is_ok() {
         import(&store, "copy", false, &export(&store, "db")).unwrap();
         assert_eq!(
-            getxattr(
-                data(&store, "copy").join("text"),
-                "security.NTACL",
-                &mut [0; 8]
-            ),
+            getxattr(data(&store, "copy").join("text"), "security.NTACL", &mut [0; 8]),
             Ok(1)
         );
     }
     let with_list = |user: &str| {
         let list = format!("user::rw-\nuser:{user}:rw-\ngroup::---\nmask::rw-\nother::---\n");
         let mut archive = tar::Builder::new(vec![]);
-        archive
-            .append_pax_extensions([("SCHILY.acl.access", list.as_bytes())])
-            .unwrap();
+        archive.append_pax_extensions([("SCHILY.acl.access", list.as_bytes())]).unwrap();
         archive.append_path_with_name(&from, "text").unwrap();
         import(&store, user, false, &archive.into_inner().unwrap())
     };
     with_list("33").unwrap();
-    let list = getxattr(
-        data(&store, "33").join("text"),
-        "system.posix_acl_access",
-        &mut [0; 64],
-    );
+    let list = getxattr(data(&store, "33").join("text"), "system.posix_acl_access", &mut [0; 64]);
     assert_eq!(list, Ok(44));
-    assert!(
-        with_list("www-data")
-            .unwrap_err()
-            .to_string()
-            .contains("without its ID")
-    );
+    assert!(with_list("www-data").unwrap_err().to_string().contains("without its ID"));
 }
 
 #[tokio::test]
@@ -212,9 +182,7 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
         builder.append_link(&mut header, "text", &outside).unwrap();
         header.set_entry_type(tar::EntryType::Regular);
         header.set_size(3);
-        builder
-            .append_data(&mut header, "text", &b"new"[..])
-            .unwrap();
+        builder.append_data(&mut header, "text", &b"new"[..]).unwrap();
         builder.into_inner().unwrap()
     };
     for kind in [tar::EntryType::Symlink, tar::EntryType::Fifo] {
@@ -270,10 +238,7 @@ async fn block_of_zeros_in_other_data_changes_nothing() {
     for (file, expected) in [
         (vec![0; 512], "is not a tar archive"),
         ([&zeros[..], b"superblock"].concat(), "is not a tar archive"),
-        (
-            [&archive[..], &zeros[..], b"x"].concat(),
-            "more data follows",
-        ),
+        ([&archive[..], &zeros[..], b"x"].concat(), "more data follows"),
         (archive.repeat(2), "more data follows"),
     ] {
         let refused = import(&store, "db", true, &file).unwrap_err();

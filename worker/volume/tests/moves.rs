@@ -33,9 +33,7 @@ async fn attach(store: &VolumeStore, task: u128) -> Result<(), Error> {
         ..VolumeRequest::default()
     };
     request.options.no_copy = true;
-    let attached = store
-        .attach(TaskId::from_number(task), "db.1", &[request])
-        .await;
+    let attached = store.attach(TaskId::from_number(task), "db.1", &[request]).await;
     attached.map(drop)
 }
 
@@ -81,14 +79,7 @@ async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
         assert!(store.describe().is_empty());
         store.remove("db").await.unwrap_err();
         store.begin_import("db", true).unwrap_err();
-        assert!(
-            store
-                .prune(vec!["db".to_owned()])
-                .await
-                .unwrap()
-                .0
-                .is_empty()
-        );
+        assert!(store.prune(vec!["db".to_owned()]).await.unwrap().0.is_empty());
     }
 }
 
@@ -115,17 +106,10 @@ async fn interrupted_transfer_leaves_only_the_source() {
     source.unmount(TaskId::from_number(1));
     let mut sent = vec![];
     let outgoing = source.begin_send(ID, &names()).unwrap();
-    outgoing
-        .send(&mut sent, || Some(MovePhase::Stopping))
-        .unwrap();
+    outgoing.send(&mut sent, || Some(MovePhase::Stopping)).unwrap();
     for length in (0..sent.len()).step_by(29) {
         let incoming = target.begin_receive(ID, &names()).unwrap();
-        assert!(
-            target
-                .settle_move(ID, &names(), false)
-                .unwrap_err()
-                .is_temporary()
-        );
+        assert!(target.settle_move(ID, &names(), false).unwrap_err().is_temporary());
         incoming.receive(&sent[..length]).unwrap_err();
         target.settle_move(ID, &names(), false).unwrap();
         assert!(target.list().is_empty(), "{length}");
@@ -138,10 +122,7 @@ async fn interrupted_transfer_leaves_only_the_source() {
 #[tokio::test]
 async fn canceled_move_keeps_a_volume_that_the_target_had() {
     let (_dirs, [_, target]) = nodes().await;
-    let own = NewVolume {
-        name: "db".to_owned(),
-        ..NewVolume::default()
-    };
+    let own = NewVolume { name: "db".to_owned(), ..NewVolume::default() };
     target.create(own).await.unwrap();
     let refused = target.begin_receive(ID, &names());
     assert!(matches!(refused, Err(Error::Occupied(_))), "{refused:?}");
@@ -155,10 +136,7 @@ async fn lack_of_space_is_reported_before_the_first_file() {
     let header = format!(r#"{{"labels":[{{}}],"bytes":{}}}"#, 1_u64 << 60);
     let length = u32::try_from(header.len()).unwrap().to_le_bytes();
     let input = [&length[..], header.as_bytes()].concat();
-    let refused = target
-        .begin_receive(ID, &names())
-        .unwrap()
-        .receive(input.as_slice());
+    let refused = target.begin_receive(ID, &names()).unwrap().receive(input.as_slice());
     assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
     assert!(target.list().is_empty());
 }
@@ -179,11 +157,7 @@ async fn import_unlocks_the_copy_of_a_forgotten_move() {
     let waiting = attach(&source, 2).await.unwrap_err();
     assert!(waiting.to_string().contains("--replace"), "{waiting}");
     let mut archive = vec![];
-    source
-        .begin_export("db")
-        .unwrap()
-        .write(None, &mut archive)
-        .unwrap();
+    source.begin_export("db").unwrap().write(None, &mut archive).unwrap();
     let import = source.begin_import("db", true).unwrap();
     import.read(archive.as_slice()).unwrap();
     for store in [source, open(dirs[0].path())] {

@@ -21,10 +21,7 @@ fn open(dir: &Path) -> VolumeStore {
 }
 
 fn new(name: &str) -> NewVolume {
-    NewVolume {
-        name: name.to_owned(),
-        ..NewVolume::default()
-    }
+    NewVolume { name: name.to_owned(), ..NewVolume::default() }
 }
 
 fn names(store: &VolumeStore) -> Vec<String> {
@@ -32,11 +29,7 @@ fn names(store: &VolumeStore) -> Vec<String> {
 }
 
 fn request(name: &str) -> VolumeRequest {
-    VolumeRequest {
-        target: "/data".to_owned(),
-        name: name.to_owned(),
-        ..VolumeRequest::default()
-    }
+    VolumeRequest { target: "/data".to_owned(), name: name.to_owned(), ..VolumeRequest::default() }
 }
 
 #[tokio::test]
@@ -44,16 +37,9 @@ async fn volumes_and_labels_are_stored() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let labels = [("team".to_owned(), "shop".to_owned())];
-    let created = store.create(NewVolume {
-        labels: labels.clone().into(),
-        ..new("db")
-    });
+    let created = store.create(NewVolume { labels: labels.clone().into(), ..new("db") });
     let created = created.await.unwrap();
-    assert_eq!(
-        store.create(new("db")).await.unwrap(),
-        created,
-        "the same volume"
-    );
+    assert_eq!(store.create(new("db")).await.unwrap(), created, "the same volume");
     let other = NewVolume {
         driver: DriverConfig {
             name: "local".to_owned(),
@@ -69,16 +55,11 @@ async fn volumes_and_labels_are_stored() {
     assert_eq!(anonymous.name.len(), 64);
     assert!(anonymous.labels.contains_key(ANONYMOUS_LABEL));
     let added = [("owner".to_owned(), "ops".to_owned())].into();
-    store
-        .update_labels("db", &["team".to_owned()], added)
-        .unwrap();
+    store.update_labels("db", &["team".to_owned()], added).unwrap();
 
     let store = open(dir.path());
     let volume = store.get("db").unwrap().volume;
-    assert_eq!(
-        volume.labels.into_iter().collect::<Vec<_>>(),
-        [("owner".into(), "ops".into())]
-    );
+    assert_eq!(volume.labels.into_iter().collect::<Vec<_>>(), [("owner".into(), "ops".into())]);
     assert_eq!(volume.created_at, created.created_at);
     for name in ["db", &anonymous.name] {
         store.remove(name).await.unwrap();
@@ -86,10 +67,7 @@ async fn volumes_and_labels_are_stored() {
     }
     assert!(names(&open(dir.path())).is_empty());
     for name in ["..", "a/b", ".tasks"] {
-        assert!(matches!(
-            store.create(new(name)).await,
-            Err(Error::InvalidName(_))
-        ));
+        assert!(matches!(store.create(new(name)).await, Err(Error::InvalidName(_))));
     }
 }
 
@@ -120,23 +98,13 @@ async fn only_one_container_copies_files_of_its_image() {
     let (first, second) = (TaskId::from_number(1), TaskId::from_number(2));
     let mounts = store.attach(first, "db.1", &[request("db")]).await.unwrap();
     assert!(mounts[0].copy);
-    let waiting = store
-        .attach(second, "db.2", &[request("db")])
-        .await
-        .unwrap_err();
+    let waiting = store.attach(second, "db.2", &[request("db")]).await.unwrap_err();
     assert!(waiting.is_temporary());
     let expected = "volume db is busy: task db.1 copies the files of its image to it";
     assert_eq!(waiting.to_string(), expected);
-    std::fs::write(
-        store.get("db").unwrap().mountpoint.unwrap().join("file"),
-        "",
-    )
-    .unwrap();
+    std::fs::write(store.get("db").unwrap().mountpoint.unwrap().join("file"), "").unwrap();
     store.complete(first).unwrap();
-    let mounts = store
-        .attach(second, "db.2", &[request("db")])
-        .await
-        .unwrap();
+    let mounts = store.attach(second, "db.2", &[request("db")]).await.unwrap();
     assert!(!mounts[0].copy, "it has files now");
 }
 
@@ -195,9 +163,7 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
                 _ => r#"{"implements":["VolumeDriver"],"Mountpoint":"/srv"}"#,
             };
             let head = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
-            stream
-                .write_all((head.to_owned() + body).as_bytes())
-                .unwrap();
+            stream.write_all((head.to_owned() + body).as_bytes()).unwrap();
         }
     });
     requests
@@ -228,25 +194,12 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
         ("nfs", "local", &nfs),
         ("bind", "local", &bind),
     ] {
-        let options = options
-            .iter()
-            .map(|&(key, value)| (key.into(), value.into()));
-        let driver = DriverConfig {
-            name: driver.to_owned(),
-            options: options.collect(),
-        };
-        let volume = NewVolume {
-            driver,
-            ..new(name)
-        };
+        let options = options.iter().map(|&(key, value)| (key.into(), value.into()));
+        let driver = DriverConfig { name: driver.to_owned(), options: options.collect() };
+        let volume = NewVolume { driver, ..new(name) };
         store.create(volume).await.unwrap();
     }
-    store.restore(
-        TaskId::from_number(1),
-        "db.1".into(),
-        vec!["used".into()],
-        true,
-    );
+    store.restore(TaskId::from_number(1), "db.1".into(), vec!["used".into()], true);
     let (removed, _) = store.prune(names(&store)).await.unwrap();
     assert_eq!(removed, ["idle"]);
     assert_eq!(names(&store), ["bind", "nfs", "of-plugin", "used"]);
@@ -262,10 +215,7 @@ async fn plugin_unmounts_as_often_as_it_mounts() {
     let store = open(dir.path());
     let mut first = request("media");
     first.options.driver_config.name = "remote".to_owned();
-    let second = VolumeRequest {
-        target: "/copy".to_owned(),
-        ..first.clone()
-    };
+    let second = VolumeRequest { target: "/copy".to_owned(), ..first.clone() };
     let task = TaskId::from_number(1);
     let mounts = store.attach(task, "web.1", &[first, second]).await;
     assert_eq!(mounts.unwrap().len(), 2);
@@ -348,11 +298,7 @@ async fn interrupted_operations_leave_no_volume() {
     let store = open(dir.path());
     store.create(new("db")).await.unwrap();
     let volumes = dir.path().join("volumes");
-    std::fs::write(
-        store.get("db").unwrap().mountpoint.unwrap().join("file"),
-        "x",
-    )
-    .unwrap();
+    std::fs::write(store.get("db").unwrap().mountpoint.unwrap().join("file"), "x").unwrap();
     std::fs::create_dir_all(volumes.join(".new/data")).unwrap();
     std::fs::create_dir_all(volumes.join(".trash/1/data")).unwrap();
     let task = TaskId::from_number(1);
@@ -366,10 +312,7 @@ async fn interrupted_operations_leave_no_volume() {
     std::fs::write(volumes.join("db/volume.json"), "{").unwrap();
     let store = open(dir.path());
     let data = store.get("db").unwrap().mountpoint.unwrap();
-    assert!(
-        data.join("file").exists(),
-        "files are more important than labels"
-    );
+    assert!(data.join("file").exists(), "files are more important than labels");
     drop(store);
 
     std::fs::write(volumes.join("db/volume.json"), r#"{"version":2}"#).unwrap();
@@ -407,12 +350,7 @@ async fn volume_that_a_plugin_already_has_is_used() {
     assert_eq!(store.create(new("old")).await.unwrap().driver, "san");
     assert_eq!(store.create(new("other")).await.unwrap().driver, "local");
     assert!(store.of_plugins_only().await.is_empty());
-    assert!(
-        !requests
-            .lock()
-            .unwrap()
-            .contains(&"VolumeDriver.Create".to_owned())
-    );
+    assert!(!requests.lock().unwrap().contains(&"VolumeDriver.Create".to_owned()));
 
     store.remove("other").await.unwrap();
     assert_eq!(store.removed(), ["other"]);

@@ -43,11 +43,7 @@ pub(super) fn build(
         tree::copy(Path::new("deploy/debian").join(name), &to, mode)?;
     }
     let control = std::fs::read_to_string(build::root().join("deploy/debian/control"))?;
-    let size = output(
-        Command::new("du")
-            .args(["-k", "-s", "--apparent-size"])
-            .arg(files),
-    )?;
+    let size = output(Command::new("du").args(["-k", "-s", "--apparent-size"]).arg(files))?;
     let size = size.split_whitespace().next().unwrap_or("0");
     let control = control
         .replace("@VERSION@", version)

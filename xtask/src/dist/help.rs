@@ -70,10 +70,7 @@ impl Help {
             if let Some(usage) = line.strip_prefix("Usage: ") {
                 usage.clone_into(&mut help.usage);
             } else if let (0, Some(heading)) = (indent, line.strip_suffix(':')) {
-                help.sections.push(Section {
-                    heading: heading.to_owned(),
-                    ..Section::default()
-                });
+                help.sections.push(Section { heading: heading.to_owned(), ..Section::default() });
             } else if help.usage.is_empty() {
                 append(&mut help.about, content);
             } else if indent > 0 && help.sections.is_empty() {
@@ -82,15 +79,8 @@ impl Help {
                 help.usage += content;
             } else if indent == 0 {
                 // A paragraph after the examples.
-                if help
-                    .sections
-                    .last()
-                    .is_none_or(|last| last.heading != NOTES)
-                {
-                    help.sections.push(Section {
-                        heading: NOTES.to_owned(),
-                        ..Section::default()
-                    });
+                if help.sections.last().is_none_or(|last| last.heading != NOTES) {
+                    help.sections.push(Section { heading: NOTES.to_owned(), ..Section::default() });
                 }
                 let section = help.sections.last_mut();
                 section.context("text without a heading")?.add(line, indent);
@@ -129,11 +119,7 @@ impl Help {
             if !section.lines.is_empty() {
                 let lines: Vec<String> = section.lines.iter().map(|line| escape(line)).collect();
                 let is_text = section.heading == NOTES;
-                let (start, end) = if is_text {
-                    ("", "")
-                } else {
-                    (".nf\n", "\n.fi")
-                };
+                let (start, end) = if is_text { ("", "") } else { (".nf\n", "\n.fi") };
                 let _ = writeln!(page, "{start}{}{end}", lines.join("\n"));
             }
         }
@@ -177,10 +163,7 @@ fn append(text: &mut String, line: &str) {
 
 /// Escapes the characters that are special in man pages.
 fn escape(text: &str) -> String {
-    let text = text
-        .replace('\\', "\\e")
-        .replace('-', "\\-")
-        .replace('"', "\\(dq");
+    let text = text.replace('\\', "\\e").replace('-', "\\-").replace('"', "\\(dq");
     match text.starts_with(['.', '\'']) {
         true => format!("\\&{text}"),
         false => text,
@@ -254,10 +237,7 @@ Use a file instead.
         let entry = |term: &str, text: &str| (term.to_owned(), text.to_owned());
         assert_eq!(
             help.sections[1].entries,
-            [
-                entry("--addr <IP>", address),
-                entry("-q, --quiet", "Suppress output")
-            ]
+            [entry("--addr <IP>", address), entry("-q, --quiet", "Suppress output")]
         );
         let page = help.man_page("x-join", 1, "2026-12-17");
         for part in [

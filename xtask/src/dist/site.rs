@@ -63,15 +63,10 @@ pub(crate) fn for_tests(programs: &Path, parent: &Path, url: &str) -> Result<Pat
     let key = parent.join("release.key");
     create_key(&key)?;
     let site = Site::new(url, &key)?;
-    let release = Release {
-        compression: 1,
-        is_archive_only: true,
-        ..site.release(std::env::consts::ARCH)?
-    };
+    let release =
+        Release { compression: 1, is_archive_only: true, ..site.release(std::env::consts::ARCH)? };
     let directory = parent.join(OUTPUT);
-    site.write(&directory, |to| {
-        super::pack(programs, to, &release).map(drop)
-    })?;
+    site.write(&directory, |to| super::pack(programs, to, &release).map(drop))?;
     Ok(directory)
 }
 
@@ -96,9 +91,7 @@ pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a 
     let base = url.trim_end_matches('/');
     // The rule of the installer.
     let is_local = base == "http://127.0.0.1"
-        || ["http://127.0.0.1:", "http://127.0.0.1/"]
-            .iter()
-            .any(|start| base.starts_with(start));
+        || ["http://127.0.0.1:", "http://127.0.0.1/"].iter().any(|start| base.starts_with(start));
     // Users paste the URL into a shell, and the installer appends file names to it.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~:/%+=".contains(it);
     ensure!(
@@ -125,10 +118,7 @@ pub(super) fn create_key(file: &Path) -> Result<bool> {
         return Ok(false);
     }
     let directory = file.parent().context("a key has a directory")?;
-    let created = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.with_context(|| directory.display().to_string())?;
     let mut create = Command::new("openssl");
     create.args(["genpkey", "-algorithm", "EC", "-pkeyopt"]);
@@ -175,10 +165,7 @@ impl Site {
         release.is_official = true;
         for (name, value) in [("URL", &self.url), ("KEY", &self.public_key)] {
             let empty = format!("\nRELEASE_{name}=''\n");
-            ensure!(
-                release.installer.contains(&empty),
-                "install.sh lacks {empty:?}"
-            );
+            ensure!(release.installer.contains(&empty), "install.sh lacks {empty:?}");
             let filled = format!("\nRELEASE_{name}='{}'\n", value.trim());
             release.installer = release.installer.replace(&empty, &filled);
         }
@@ -197,11 +184,7 @@ impl Site {
         let installer = self.release(std::env::consts::ARCH)?.installer;
         tree::create(&new.join("install.sh"), installer.as_bytes(), 0o755)?;
         tree::create(&new.join("release.pub"), self.public_key.as_bytes(), 0o644)?;
-        tree::create(
-            &new.join("DEPENDENCIES.txt"),
-            dependencies()?.as_bytes(),
-            0o644,
-        )?;
+        tree::create(&new.join("DEPENDENCIES.txt"), dependencies()?.as_bytes(), 0o644)?;
         pack(&new)?;
 
         let files = files(&new)?;

@@ -52,26 +52,13 @@ fn packages_are_reproducible() {
         let root = directory.0.join(name).join("files");
         // The order of creation and the time of files must not matter.
         for file in [
-            [
-                "usr/a",
-                "etc/default/swarmd",
-                "etc/apparmor.d/swarmd-container",
-            ],
-            [
-                "etc/apparmor.d/swarmd-container",
-                "etc/default/swarmd",
-                "usr/a",
-            ],
+            ["usr/a", "etc/default/swarmd", "etc/apparmor.d/swarmd-container"],
+            ["etc/apparmor.d/swarmd-container", "etc/default/swarmd", "usr/a"],
         ][usize::from(name == "2")]
         {
             tree::create(&root.join(file), b"content", 0o644).unwrap();
         }
-        tree::copy(
-            "LICENSE",
-            &root.join("etc/needrestart/conf.d/swarmd.conf"),
-            0o644,
-        )
-        .unwrap();
+        tree::copy("LICENSE", &root.join("etc/needrestart/conf.d/swarmd.conf"), 0o644).unwrap();
         let archive = compress(&root, &release()).unwrap();
         let package = deb::build(&root, root.parent().unwrap(), "1.2.3", &release()).unwrap();
         [archive, package].map(|file| std::fs::read(file).unwrap())
@@ -107,10 +94,7 @@ fn results_for_other_architectures_stay() {
         std::fs::write(directory.0.join(name), "").unwrap();
     }
     std::fs::create_dir(directory.0.join("swarmd-0.1.0-x86_64-temporary")).unwrap();
-    let release = Release {
-        architecture: "x86_64".to_owned(),
-        ..release()
-    };
+    let release = Release { architecture: "x86_64".to_owned(), ..release() };
     remove_previous(&directory.0, &release).unwrap();
     let left = std::fs::read_dir(&directory.0).unwrap();
     let mut left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
@@ -125,15 +109,7 @@ fn shell_scripts_pass_shellcheck() {
     }
     let files = Command::new("git")
         .current_dir(build::root())
-        .args([
-            "grep",
-            "--untracked",
-            "-lE",
-            "^#!/bin/sh",
-            "--",
-            "deploy",
-            "xtask/*.sh",
-        ])
+        .args(["grep", "--untracked", "-lE", "^#!/bin/sh", "--", "deploy", "xtask/*.sh"])
         .output()
         .unwrap();
     let files = String::from_utf8(files.stdout).unwrap();

@@ -21,24 +21,15 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Installed by `deploy/install.sh`.
-    pub(super) const LOCAL: Self = Self {
-        prefix: "usr/local",
-        system: "etc",
-        zsh: "usr/local/share/zsh/site-functions",
-    };
+    pub(super) const LOCAL: Self =
+        Self { prefix: "usr/local", system: "etc", zsh: "usr/local/share/zsh/site-functions" };
 
     /// Installed by the Debian package.
-    pub(super) const DEBIAN: Self = Self {
-        prefix: "usr",
-        system: "usr/lib",
-        zsh: "usr/share/zsh/vendor-completions",
-    };
+    pub(super) const DEBIAN: Self =
+        Self { prefix: "usr", system: "usr/lib", zsh: "usr/share/zsh/vendor-completions" };
 
     /// Installed by the RPM package.
-    pub(super) const RPM: Self = Self {
-        zsh: "usr/share/zsh/site-functions",
-        ..Self::DEBIAN
-    };
+    pub(super) const RPM: Self = Self { zsh: "usr/share/zsh/site-functions", ..Self::DEBIAN };
 }
 
 /// Writes all files of a node below `root`.
@@ -50,11 +41,7 @@ pub(super) fn write(
 ) -> Result<()> {
     let Layout { prefix, system, .. } = layout;
     for name in PROGRAMS {
-        copy(
-            programs.join(name),
-            &root.join(prefix).join("bin").join(name),
-            0o755,
-        )?;
+        copy(programs.join(name), &root.join(prefix).join("bin").join(name), 0o755)?;
     }
     let share = root.join(prefix).join("share");
     let date =
@@ -79,11 +66,7 @@ pub(super) fn write(
 
 /// Copies the files of `deploy` that are installed unchanged.
 fn copy_deployment_files(root: &Path, layout: &Layout) -> Result<()> {
-    let Layout {
-        prefix,
-        system,
-        zsh,
-    } = layout;
+    let Layout { prefix, system, zsh } = layout;
     for (from, to, mode) in [
         ("cleanup.sh", format!("{prefix}/lib/swarmd/cleanup"), 0o755),
         (
@@ -91,36 +74,16 @@ fn copy_deployment_files(root: &Path, layout: &Layout) -> Result<()> {
             format!("{system}/systemd/system/swarmd-containers.service"),
             0o644,
         ),
-        (
-            "apparmor/swarmd-container",
-            "etc/apparmor.d/swarmd-container".to_owned(),
-            0o644,
-        ),
-        (
-            "needrestart/swarmd.conf",
-            "etc/needrestart/conf.d/swarmd.conf".to_owned(),
-            0o644,
-        ),
-        (
-            "sysctl.d/swarmd.conf",
-            format!("{system}/sysctl.d/60-swarmd.conf"),
-            0o644,
-        ),
-        (
-            "modules-load.d/swarmd.conf",
-            format!("{system}/modules-load.d/swarmd.conf"),
-            0o644,
-        ),
+        ("apparmor/swarmd-container", "etc/apparmor.d/swarmd-container".to_owned(), 0o644),
+        ("needrestart/swarmd.conf", "etc/needrestart/conf.d/swarmd.conf".to_owned(), 0o644),
+        ("sysctl.d/swarmd.conf", format!("{system}/sysctl.d/60-swarmd.conf"), 0o644),
+        ("modules-load.d/swarmd.conf", format!("{system}/modules-load.d/swarmd.conf"), 0o644),
         (
             "completions/swarmctl.bash",
             format!("{prefix}/share/bash-completion/completions/swarmctl"),
             0o644,
         ),
-        (
-            "completions/swarmctl.zsh",
-            format!("{zsh}/_swarmctl"),
-            0o644,
-        ),
+        ("completions/swarmctl.zsh", format!("{zsh}/_swarmctl"), 0o644),
         (
             "completions/swarmctl.fish",
             format!("{prefix}/share/fish/vendor_completions.d/swarmctl.fish"),

@@ -100,13 +100,7 @@ pub(super) fn plan<'a>(tests: &'a Tests, names: &'a [&'a str], size: Size) -> Re
     }
     ensure!(!jobs.is_empty(), "no test matches {}", names.join(" "));
     let omitted = select(&mut jobs, size);
-    Ok(Plan {
-        tests,
-        names,
-        size,
-        jobs,
-        omitted,
-    })
+    Ok(Plan { tests, names, size, jobs, omitted })
 }
 
 /// The tests of a program whose names contain one of `names`.
@@ -127,9 +121,8 @@ fn list(program: &Executable, names: &[&str]) -> Result<Vec<String>> {
 }
 
 fn divide(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
-    let (single, together): (Vec<_>, Vec<_>) = tests
-        .into_iter()
-        .partition(|test| program.package == SWARMS || test.contains(SLOW));
+    let (single, together): (Vec<_>, Vec<_>) =
+        tests.into_iter().partition(|test| program.package == SWARMS || test.contains(SLOW));
     single
         .into_iter()
         .map(Some)
@@ -162,10 +155,8 @@ impl Plan<'_> {
     }
 
     pub(super) fn run(&self) -> Result<Results> {
-        let (exclusive, others): (Vec<_>, Vec<_>) = self
-            .jobs
-            .iter()
-            .partition(|job| job.program.package == EXCLUSIVE);
+        let (exclusive, others): (Vec<_>, Vec<_>) =
+            self.jobs.iter().partition(|job| job.program.package == EXCLUSIVE);
         let mut total = Results::default();
         for job in exclusive {
             total.add(self.run_job(job)?);
@@ -180,9 +171,7 @@ impl Plan<'_> {
             Ok(total)
         };
         std::thread::scope(|scope| {
-            let runners: Vec<_> = (0..parallel_jobs())
-                .map(|_| scope.spawn(run_queue))
-                .collect();
+            let runners: Vec<_> = (0..parallel_jobs()).map(|_| scope.spawn(run_queue)).collect();
             for runner in runners {
                 total.add(runner.join().expect("a runner does not panic")?);
             }
@@ -199,11 +188,8 @@ impl Plan<'_> {
             output = format!("{output}-{}", test.replace("::", "-"));
             name = format!("{name} {test}");
         }
-        let limit = if self.size == Size::Long || job.is_slow() {
-            LONG_TIME_MAX
-        } else {
-            SHORT_TIME_MAX
-        };
+        let limit =
+            if self.size == Size::Long || job.is_slow() { LONG_TIME_MAX } else { SHORT_TIME_MAX };
         run_command(&name, &mut self.command(job), &output, limit)
     }
 
@@ -255,11 +241,8 @@ pub(super) fn run_command(
     }
     println!("{seconds:6.1} s  {name}: {}", results.summary());
     for test in &mut results.failed {
-        *test = if name.ends_with(test.as_str()) {
-            name.to_owned()
-        } else {
-            format!("{name} {test}")
-        };
+        *test =
+            if name.ends_with(test.as_str()) { name.to_owned() } else { format!("{name} {test}") };
     }
     Ok(results)
 }
@@ -298,9 +281,7 @@ mod tests {
     }
 
     fn names<'a>(jobs: &'a [Job<'_>]) -> Vec<&'a str> {
-        jobs.iter()
-            .map(|job| job.test.as_deref().unwrap_or(&job.program.package))
-            .collect()
+        jobs.iter().map(|job| job.test.as_deref().unwrap_or(&job.program.package)).collect()
     }
 
     #[test]
@@ -337,10 +318,7 @@ mod tests {
 
     #[test]
     fn programs_receive_the_size_and_skip_slow_tests() {
-        let tests = Tests {
-            programs: vec![program("other")],
-            swarm: None,
-        };
+        let tests = Tests { programs: vec![program("other")], swarm: None };
         let plan = Plan {
             tests: &tests,
             names: &["a"],

@@ -37,15 +37,9 @@ impl Skipped {
             _ => return None,
         };
         // A test that wrote this past the harness adds its name.
-        let named = reason
-            .strip_suffix(')')
-            .and_then(|text| text.rsplit_once(" ("));
+        let named = reason.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
         let (reason, test) = named.filter(|_| test.is_empty()).unwrap_or((reason, test));
-        Some(Self {
-            test: test.to_owned(),
-            obstacle,
-            reason: reason.to_owned(),
-        })
+        Some(Self { test: test.to_owned(), obstacle, reason: reason.to_owned() })
     }
 }
 
@@ -60,16 +54,8 @@ pub(super) struct Results {
 
 impl Results {
     pub(super) fn skipped(test: &str, obstacle: Obstacle, reason: &str) -> Self {
-        let skipped = Skipped {
-            test: test.to_owned(),
-            obstacle,
-            reason: reason.to_owned(),
-        };
-        Self {
-            passed: 1,
-            failed: vec![],
-            skipped: vec![skipped],
-        }
+        let skipped = Skipped { test: test.to_owned(), obstacle, reason: reason.to_owned() };
+        Self { passed: 1, failed: vec![], skipped: vec![skipped] }
     }
 
     /// Reads the output of a test program that ran with `--show-output`.

@@ -65,17 +65,12 @@ impl Client for Caller {
             _ => lossy(Directory::text(session, name, IGNORE).await?),
         };
         let patterns = Ignore::client_patterns(&ignore);
-        let excluded = patterns
-            .iter()
-            .map(|pattern| ("exclude-patterns", pattern.as_str()));
+        let excluded = patterns.iter().map(|pattern| ("exclude-patterns", pattern.as_str()));
         let followed = paths.iter().map(|path| ("followpaths", path.as_str()));
         let headers: Vec<_> = excluded.chain(followed).collect();
         let (directory, files) = Directory::list(session, name, &headers).await?;
         self.state().listed.insert(context.to_owned(), directory);
-        Ok(Listing {
-            files,
-            ..Listing::default()
-        })
+        Ok(Listing { files, ..Listing::default() })
     }
 
     async fn read(
@@ -108,10 +103,7 @@ impl Client for Caller {
 
     async fn credentials(&self, registry: &str) -> Result<Option<Credentials>, String> {
         match &self.session {
-            Some(session) => session
-                .credentials(registry)
-                .await
-                .map_err(|status| reason(&status)),
+            Some(session) => session.credentials(registry).await.map_err(|status| reason(&status)),
             None => Ok(None),
         }
     }

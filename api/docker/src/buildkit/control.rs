@@ -49,11 +49,8 @@ type Images = Result<Vec<PinnedImage>, Status>;
 
 /// Answers the calls on a connection.
 pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Result<()> {
-    let control = Arc::new(Control {
-        api,
-        builds: Mutex::default(),
-        is_used: AtomicBool::new(false),
-    });
+    let control =
+        Arc::new(Control { api, builds: Mutex::default(), is_used: AtomicBool::new(false) });
     let service = hyper::service::service_fn(|request| {
         let control = Arc::clone(&control);
         async move { Ok::<_, Infallible>(control.answer(request).await) }
@@ -96,10 +93,7 @@ impl Control {
     async fn answer(self: Arc<Self>, request: http::Request<Incoming>) -> http::Response<Body> {
         self.is_used.store(true, Ordering::Relaxed);
         let id = request.headers().get("buildkit-controlapi-buildid");
-        let id = id
-            .and_then(|id| id.to_str().ok())
-            .unwrap_or_default()
-            .to_owned();
+        let id = id.and_then(|id| id.to_str().ok()).unwrap_or_default().to_owned();
         let path = request.uri().path().to_owned();
         match path.strip_prefix("/moby.buildkit.v1.").unwrap_or_default() {
             "Control/ListWorkers" => {
@@ -117,10 +111,7 @@ impl Control {
             }
             "frontend.LLBBridge/Ping" => unary(request, |()| async { Ok(capabilities()) }).await,
             "frontend.LLBBridge/Solve" => {
-                unary(request, |message| async move {
-                    self.describe(&id, message).await
-                })
-                .await
+                unary(request, |message| async move { self.describe(&id, message).await }).await
             }
             // The build starts after its return, and those that need it wait for its result.
             "frontend.LLBBridge/Evaluate" => unary(request, |()| async { Ok(()) }).await,
@@ -178,9 +169,8 @@ impl Control {
         events: mpsc::Sender<Event>,
     ) -> Result<Delivered, Status> {
         let attributes = if request.frontend.is_empty() {
-            let returned = when(build, |state| {
-                Some(state.returned.clone()?.map(|()| state.options.clone()))
-            });
+            let returned =
+                when(build, |state| Some(state.returned.clone()?.map(|()| state.options.clone())));
             returned.await?
         } else {
             check_frontend(&request.frontend, &request.options)?;
@@ -207,17 +197,12 @@ impl Control {
 
     fn status(&self, Name { name: id }: &Name) -> Result<Answers<wire::StatusResponse>, Status> {
         let mut events = None;
-        self.build(id)?
-            .send_modify(|build| events = build.events.take());
+        self.build(id)?.send_modify(|build| events = build.events.take());
         let mut events =
             events.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
-        let (events, mut steps) = (
-            stream::poll_fn(move |context| events.poll_recv(context)),
-            Steps::new(id),
-        );
-        Ok(events
-            .map(move |event| Ok(steps.status(event, Timestamp::now())))
-            .boxed())
+        let (events, mut steps) =
+            (stream::poll_fn(move |context| events.poll_recv(context)), Steps::new(id));
+        Ok(events.map(move |event| Ok(steps.status(event, Timestamp::now()))).boxed())
     }
 
     async fn describe(
@@ -249,9 +234,7 @@ impl Control {
                 )));
             }
         }
-        Ok(wire::FrontendResponse {
-            result: Some(result),
-        })
+        Ok(wire::FrontendResponse { result: Some(result) })
     }
 
     /// Finds the other builds that the inputs of a build stand for.
@@ -266,19 +249,13 @@ impl Control {
             let other = targets::build_of(definition).filter(|other| other != id);
             let result = other.and_then(|other| builds.get(&other)?.borrow().result.clone());
             let problem = || format!("input {name:?} is not supported: only targets of bake are");
-            results.insert(
-                name.clone(),
-                result.ok_or_else(|| Status::unknown(problem()))?,
-            );
+            results.insert(name.clone(), result.ok_or_else(|| Status::unknown(problem()))?);
         }
         Ok(results)
     }
 
     async fn check(&self, session: String, attributes: &Attributes) -> Result<Attributes, Status> {
-        let request = wire::SolveRequest {
-            session,
-            ..wire::SolveRequest::default()
-        };
+        let request = wire::SolveRequest { session, ..wire::SolveRequest::default() };
         let mut job = job(request, attributes).map_err(Status::unknown)?;
         job.options.request.only_checks = true;
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
@@ -296,18 +273,14 @@ impl Control {
 
     fn start(&self, id: &str, request: wire::ReturnRequest) -> Result<(), Status> {
         let returned = request.error.map_or(Ok(()), |error| Err(error.into()));
-        self.build(id)?
-            .send_modify(|build| build.returned = Some(returned));
+        self.build(id)?.send_modify(|build| build.returned = Some(returned));
         Ok(())
     }
 
     async fn usage(&self) -> Result<wire::DiskUsageResponse, Status> {
         let builder = self.api.builder().map_err(Status::unimplemented)?.clone();
         let usage = blocking(move || builder.usage()).await;
-        let records = (usage.entries > 0)
-            .then(|| record(usage.bytes))
-            .into_iter()
-            .collect();
+        let records = (usage.entries > 0).then(|| record(usage.bytes)).into_iter().collect();
         Ok(wire::DiskUsageResponse { records })
     }
 
@@ -346,13 +319,7 @@ fn check_frontend(frontend: &str, options: &Attributes) -> Result<(), Status> {
     let image = options.get("source").filter(|_| frontend == "gateway.v0");
     match image.map_or(frontend, String::as_str) {
         FRONTEND => Ok(()),
-        image
-            if image
-                .trim_start_matches("docker.io/")
-                .starts_with("docker/dockerfile") =>
-        {
-            Ok(())
-        }
+        image if image.trim_start_matches("docker.io/").starts_with("docker/dockerfile") => Ok(()),
         other => Err(Status::unknown(format!(
             "frontend {other:?} is not supported: only Dockerfiles are built"
         ))),
@@ -377,23 +344,13 @@ fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, Stri
     }
     let mut outputs = request.exporters;
     if outputs.is_empty() && !request.exporter.is_empty() {
-        outputs.push(Typed {
-            kind: request.exporter,
-            attributes: request.exporter_attributes,
-        });
+        outputs.push(Typed { kind: request.exporter, attributes: request.exporter_attributes });
     }
-    Ok(Job {
-        options,
-        session: request.session,
-        archive: None,
-        outputs,
-    })
+    Ok(Job { options, session: request.session, archive: None, outputs })
 }
 
 fn workers(api: &Parts) -> wire::ListWorkersResponse {
-    let Platform {
-        architecture, os, ..
-    } = Platform::current();
+    let Platform { architecture, os, .. } = Platform::current();
     let gateway = api.machine.networks.host_gateway();
     let labels = gateway.map(|address| (HOST_GATEWAY.to_owned(), address.to_string()));
     let snapshotter = (SNAPSHOTTER.to_owned(), "overlayfs".to_owned());
@@ -402,9 +359,7 @@ fn workers(api: &Parts) -> wire::ListWorkersResponse {
         labels: labels.into_iter().chain([snapshotter]).collect(),
         platforms: vec![wire::Platform { architecture, os }],
     };
-    wire::ListWorkersResponse {
-        workers: vec![worker],
-    }
+    wire::ListWorkersResponse { workers: vec![worker] }
 }
 
 fn capabilities() -> wire::PongResponse {
@@ -416,13 +371,8 @@ fn capabilities() -> wire::PongResponse {
         "reference.output",
         "gateway.evaluate",
     ];
-    let capabilities = ids.map(|id| wire::Capability {
-        id: id.to_owned(),
-        is_enabled: true,
-    });
-    wire::PongResponse {
-        capabilities: capabilities.into(),
-    }
+    let capabilities = ids.map(|id| wire::Capability { id: id.to_owned(), is_enabled: true });
+    wire::PongResponse { capabilities: capabilities.into() }
 }
 
 /// The whole cache is one record.
@@ -444,10 +394,8 @@ where
     Out: Message + 'static,
     F: Future<Output = Result<Out, Status>> + Send,
 {
-    streaming(request, |message| async {
-        Ok(stream::iter([Ok(handle(message).await?)]).boxed())
-    })
-    .await
+    streaming(request, |message| async { Ok(stream::iter([Ok(handle(message).await?)]).boxed()) })
+        .await
 }
 
 async fn streaming<In, Out, F>(

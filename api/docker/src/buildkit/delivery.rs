@@ -35,10 +35,7 @@ impl Delivered {
         let names: Vec<String> = self.names.iter().map(Reference::canonical).collect();
         let all = [
             ("containerimage.config.digest", image.to_string()),
-            (
-                "containerimage.digest",
-                self.pushed.unwrap_or(image.0).to_string(),
-            ),
+            ("containerimage.digest", self.pushed.unwrap_or(image.0).to_string()),
             ("image.name", names.join(",")),
         ];
         let known = all.into_iter().filter(|(_, value)| !value.is_empty());
@@ -54,10 +51,7 @@ pub(super) fn check(
 ) -> Result<(), String> {
     for output in outputs {
         let refused = |what: &str| Err(format!("output {}: {what}", output.kind));
-        let is_annotated = output
-            .attributes
-            .keys()
-            .any(|key| key.starts_with("annotation"));
+        let is_annotated = output.attributes.keys().any(|key| key.starts_with("annotation"));
         match output.kind.as_str() {
             _ if is_annotated => return refused("annotations are not supported: use labels"),
             "moby" | "image" if options::is_true(attribute(output, "push-by-digest")) => {
@@ -128,27 +122,14 @@ impl Delivery<'_> {
         let (builder, mut all) = (self.api.builder()?.clone(), self.built.images());
         self.api.builds.record(store, names, &all);
         let ids = all.clone();
-        let pinned = blocking(move || {
-            ids.iter()
-                .map(|id| builder.pin(*id))
-                .collect::<Result<Vec<_>, _>>()
-        });
+        let pinned =
+            blocking(move || ids.iter().map(|id| builder.pin(*id)).collect::<Result<Vec<_>, _>>());
         let pinned = pinned.await.map_err(|error| failure::chain(&error));
         let (mut exported, mut pushed) = (Ok(()), None);
         if !self.outputs.is_empty() {
-            let title = if is_kept {
-                "exporting to image"
-            } else {
-                "exporting to client"
-            };
+            let title = if is_kept { "exporting to image" } else { "exporting to client" };
             let exporting = Box::pin(self.export(image, &mut pushed));
-            exported = step(
-                &self.caller.events,
-                EXPORT_STEP,
-                title.to_owned(),
-                exporting,
-            )
-            .await;
+            exported = step(&self.caller.events, EXPORT_STEP, title.to_owned(), exporting).await;
         }
         let cached = Box::pin(self.export_cache(exported.is_ok())).await;
         if !is_kept {
@@ -179,8 +160,7 @@ impl Delivery<'_> {
             }
             self.print(format!("writing image {image}\n")).await;
             for name in &names {
-                self.print(format!("naming to {}\n", name.canonical()))
-                    .await;
+                self.print(format!("naming to {}\n", name.canonical())).await;
                 if pushes(output) {
                     self.print(format!("pushing {}\n", name.canonical())).await;
                     *pushed = Some(self.push(name, &all).await?);
@@ -204,18 +184,8 @@ impl Delivery<'_> {
             result = step(&self.caller.events, CACHE_STEP, title, pushing).await;
         }
         // Another build may have removed the same image.
-        drop(
-            self.api
-                .machine
-                .images
-                .remove(cache.to_string(), true)
-                .await,
-        );
-        if self.options.ignores_cache_errors {
-            Ok(())
-        } else {
-            result
-        }
+        drop(self.api.machine.images.remove(cache.to_string(), true).await);
+        if self.options.ignores_cache_errors { Ok(()) } else { result }
     }
 
     async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<Digest, String> {
@@ -229,11 +199,7 @@ impl Delivery<'_> {
     }
 
     async fn print(&self, line: String) {
-        let event = Event::Output {
-            step: EXPORT_STEP,
-            is_error: false,
-            bytes: line.into_bytes(),
-        };
+        let event = Event::Output { step: EXPORT_STEP, is_error: false, bytes: line.into_bytes() };
         self.caller.report(event).await;
     }
 }

@@ -100,9 +100,7 @@ impl Directory {
         numbers: Vec<u32>,
         chunks: &mpsc::Sender<Result<FileChunk, String>>,
     ) -> Result<(), String> {
-        let files = numbers
-            .iter()
-            .map(|number| self.files.get(*number as usize).copied());
+        let files = numbers.iter().map(|number| self.files.get(*number as usize).copied());
         let files: Vec<_> = { files.collect::<Option<_>>() }.ok_or("the file is not listed")?;
         let mut waiting: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
         let (mut unrequested, mut ahead_bytes, mut waiting_bytes) =
@@ -120,13 +118,7 @@ impl Directory {
                 if let Some(data) = waiting.get_mut(id).and_then(VecDeque::pop_front) {
                     waiting_bytes -= FILE_BYTES + data.len();
                     let is_last = data.is_empty();
-                    let sent = chunks
-                        .send(Ok(FileChunk {
-                            file,
-                            data,
-                            is_last,
-                        }))
-                        .await;
+                    let sent = chunks.send(Ok(FileChunk { file, data, is_last })).await;
                     sent.map_err(|_| "the build has ended")?;
                     if is_last {
                         break;
@@ -139,9 +131,7 @@ impl Directory {
                     return Err("files of the context grow during the build".to_owned());
                 }
                 let queue = waiting.get_mut(&packet.id);
-                queue
-                    .ok_or("it sent a file that was not requested")?
-                    .push_back(packet.data);
+                queue.ok_or("it sent a file that was not requested")?.push_back(packet.data);
             }
             let rest = waiting.remove(id).unwrap_or_default();
             if !rest.is_empty() {
@@ -158,12 +148,7 @@ impl Directory {
     }
 
     async fn next(&mut self, kind: i32) -> Result<Packet, String> {
-        match self
-            .packets
-            .message()
-            .await
-            .map_err(|status| reason(&status))?
-        {
+        match self.packets.message().await.map_err(|status| reason(&status))? {
             Some(packet) if packet.kind == kind => Ok(packet),
             Some(packet) if packet.kind == Packet::ERROR => {
                 Err(String::from_utf8_lossy(&packet.data).into_owned())
@@ -186,16 +171,10 @@ pub(super) fn reason(status: &Status) -> String {
 /// `None` for devices, pipes and sockets, which no context has.
 fn context_file(stat: Stat) -> Option<ContextFile> {
     // Further names of a file have its first one as their link.
-    let first_name = if stat.link.is_empty() {
-        &stat.path
-    } else {
-        &stat.link
-    };
+    let first_name = if stat.link.is_empty() { &stat.path } else { &stat.link };
     let inode = BuildHasherDefault::<DefaultHasher>::default().hash_one(first_name);
     let kind = match stat.mode & Stat::TYPE {
-        0 => FileKind::File {
-            size: stat.size_bytes,
-        },
+        0 => FileKind::File { size: stat.size_bytes },
         Stat::DIRECTORY => FileKind::Directory,
         Stat::SYMLINK => FileKind::Symlink { target: stat.link },
         _ => return None,

@@ -70,13 +70,8 @@ async fn send_archive(session: &Session, number: &str, archive: Arc<File>) -> Re
         }
         Ok(())
     };
-    let calling = async {
-        session
-            .call::<_, ()>(CALL, &[(OUTPUT, number)], messages)
-            .await?
-            .message()
-            .await
-    };
+    let calling =
+        async { session.call::<_, ()>(CALL, &[(OUTPUT, number)], messages).await?.message().await };
     tokio::try_join!(sending, calling).map(drop)
 }
 
@@ -84,20 +79,10 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
     let listed = Arc::clone(&archive);
     let files = blocking(move || list(&listed)).await?;
     let (mut sender, packets) = mpsc::channel(1);
-    let stats = files
-        .iter()
-        .map(|(stat, _)| Some(stat.clone()))
-        .chain([None]);
-    let stats: Vec<_> = stats
-        .map(|stat| Packet {
-            stat,
-            ..Packet::default()
-        })
-        .collect();
+    let stats = files.iter().map(|(stat, _)| Some(stat.clone())).chain([None]);
+    let stats: Vec<_> = stats.map(|stat| Packet { stat, ..Packet::default() }).collect();
     let headers = [(OUTPUT, number)];
-    let mut requests = session
-        .call(CALL, &headers, stream::iter(stats).chain(packets))
-        .await?;
+    let mut requests = session.call(CALL, &headers, stream::iter(stats).chain(packets)).await?;
     // The call reports why it has ended.
     while let Some(Packet { kind, id, data, .. }) = requests.message().await? {
         match (kind, files.get(id as usize)) {
@@ -105,14 +90,7 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
                 let mut chunks = chunks(&archive, *start, stat.size_bytes);
                 while let Some(data) = chunks.next().await.transpose()? {
                     let data = data.into();
-                    drop(
-                        sender
-                            .send(Packet {
-                                data,
-                                ..Packet::new(Packet::DATA, id)
-                            })
-                            .await,
-                    );
+                    drop(sender.send(Packet { data, ..Packet::new(Packet::DATA, id) }).await);
                 }
                 drop(sender.send(Packet::new(Packet::DATA, id)).await);
             }
@@ -122,9 +100,7 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
             }
             (Packet::ERROR, _) => return Err(Status::unknown(String::from_utf8_lossy(&data))),
             _ => {
-                return Err(Status::unknown(
-                    "the client requests a file that is not listed",
-                ));
+                return Err(Status::unknown("the client requests a file that is not listed"));
             }
         }
     }
@@ -182,13 +158,7 @@ fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
                 stat.link = String::from_utf8_lossy(&link).into_owned();
             }
             (EntryType::Link, Some((first, content))) => {
-                (stat, start) = (
-                    Stat {
-                        path: stat.path,
-                        ..first.clone()
-                    },
-                    *content,
-                );
+                (stat, start) = (Stat { path: stat.path, ..first.clone() }, *content);
             }
             _ => continue,
         }

@@ -50,21 +50,13 @@ pub(crate) struct Failure {
 
 impl From<String> for Failure {
     fn from(message: String) -> Self {
-        Self {
-            message,
-            lines: None,
-            exit_code: None,
-        }
+        Self { message, lines: None, exit_code: None }
     }
 }
 
 impl From<builder::Error> for Failure {
     fn from(error: builder::Error) -> Self {
-        Self {
-            message: failure::chain(&error),
-            lines: error.lines(),
-            exit_code: error.exit_code(),
-        }
+        Self { message: failure::chain(&error), lines: error.lines(), exit_code: error.exit_code() }
     }
 }
 
@@ -87,19 +79,11 @@ impl Job {
         };
         let result = Box::pin(self.build(api, &mut caller)).await;
         let dockerfile = std::mem::take(&mut caller.state().dockerfile);
-        Outcome {
-            dockerfile_name,
-            dockerfile,
-            result,
-        }
+        Outcome { dockerfile_name, dockerfile, result }
     }
 
     async fn build(mut self, api: &Parts, caller: &mut Caller) -> Result<Delivered, Failure> {
-        delivery::check(
-            &self.outputs,
-            &mut self.options.request,
-            !self.session.is_empty(),
-        )?;
+        delivery::check(&self.outputs, &mut self.options.request, !self.session.is_empty())?;
         caller.state().archive = self.archive.take();
         if !self.session.is_empty() {
             let session = api.builds.sessions.find(&self.session).await;
@@ -132,10 +116,9 @@ impl Job {
             let chunks = parts.map(|part| part.map(|it| it.data.into()).map_err(|it| reason(&it)));
             caller.state().archive = Some(chunks.boxed());
         }
-        let (Some(directory), request) = (
-            &self.options.dockerfile_directory,
-            &mut self.options.request,
-        ) else {
+        let (Some(directory), request) =
+            (&self.options.dockerfile_directory, &mut self.options.request)
+        else {
             return Ok(());
         };
         let path = &request.dockerfile_path;
@@ -167,16 +150,10 @@ pub(super) async fn step(
     title: String,
     work: impl Future<Output = Result<(), String>>,
 ) -> Result<(), String> {
-    let event = |state| Event::Step {
-        number,
-        title: title.clone().into(),
-        state,
-    };
+    let event = |state| Event::Step { number, title: title.clone().into(), state };
     drop(events.send(event(StepState::Started)).await);
     let result = work.await;
-    let state = result
-        .clone()
-        .map_or_else(StepState::Failed, |()| StepState::Completed);
+    let state = result.clone().map_or_else(StepState::Failed, |()| StepState::Completed);
     drop(events.send(event(state)).await);
     result
 }

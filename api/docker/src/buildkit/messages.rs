@@ -317,11 +317,7 @@ impl Packet {
     pub(crate) const ERROR: i32 = 4;
 
     pub(crate) fn new(kind: i32, id: u32) -> Self {
-        Self {
-            kind,
-            id,
-            ..Self::default()
-        }
+        Self { kind, id, ..Self::default() }
     }
 }
 

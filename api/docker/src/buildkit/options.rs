@@ -46,9 +46,7 @@ impl Options {
     pub(crate) fn parse(attributes: &Attributes) -> Result<Self, String> {
         let mut options = Self::default();
         "Dockerfile".clone_into(&mut options.request.dockerfile_path);
-        options
-            .directories
-            .insert(String::new(), "context".to_owned());
+        options.directories.insert(String::new(), "context".to_owned());
         for (key, value) in attributes {
             let is_meant = |name: &str| key == name || name.ends_with(':') && key.starts_with(name);
             let refused = REFUSED.iter().find(|(name, _)| is_meant(name));
@@ -60,9 +58,7 @@ impl Options {
             applied.map_err(|problem| format!("{key}: {problem}"))?;
         }
         if options.request.context == ContextSource::Files {
-            options
-                .dockerfile_directory
-                .get_or_insert_with(|| "dockerfile".to_owned());
+            options.dockerfile_directory.get_or_insert_with(|| "dockerfile".to_owned());
         }
         let resources = &mut options.request.resources;
         resources.cpu = resources.cpu.filter(|cpu| cpu.quota_us > 0);
@@ -79,9 +75,7 @@ impl Options {
     pub(super) fn use_target(&mut self, name: String, images: Vec<PinnedImage>) {
         let image = format!("bake.invalid/target-{}", self.request.images.len());
         self.request.images.insert(image.clone(), images);
-        self.request
-            .contexts
-            .insert(name, NamedContext::Image(image));
+        self.request.contexts.insert(name, NamedContext::Image(image));
     }
 
     /// Applies a value of `--cache-to`.
@@ -90,11 +84,9 @@ impl Options {
         let attribute = |key: &str| cache.attributes.get(key).map_or("", String::as_str);
         match cache.kind.as_str() {
             // Unlike the target, the argument can be combined with a registry.
-            "inline" => drop(
-                request
-                    .args
-                    .insert("BUILDKIT_INLINE_CACHE".to_owned(), "1".to_owned()),
-            ),
+            "inline" => {
+                drop(request.args.insert("BUILDKIT_INLINE_CACHE".to_owned(), "1".to_owned()))
+            }
             "registry" if request.cache_to.is_some() => {
                 return Err("only one registry is supported".to_owned());
             }
@@ -147,9 +139,7 @@ impl Options {
                 }
             }
             ("ulimit", "") => {
-                request.ulimits = list()
-                    .map(syntax::ulimit::ulimit)
-                    .collect::<Result<_, _>>()?
+                request.ulimits = list().map(syntax::ulimit::ulimit).collect::<Result<_, _>>()?
             }
             ("shm-size", "") => request.shm_bytes = Some(number(value)?),
             (key, _) => limit(request, key, value)?,
@@ -160,8 +150,7 @@ impl Options {
     fn add_context(&mut self, name: &str, source: &str) -> Result<(), String> {
         let context = match source.split_once(':') {
             Some(("local", directory)) => {
-                self.directories
-                    .insert(name.to_owned(), directory.to_owned());
+                self.directories.insert(name.to_owned(), directory.to_owned());
                 NamedContext::Files
             }
             Some(("docker-image", image)) => {
@@ -187,10 +176,7 @@ impl Options {
 /// Sets a limit of the programs, if the key is one.
 fn limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), String> {
     let resources = &mut request.resources;
-    let no_quota = CpuQuota {
-        quota_us: 0,
-        period_us: CPU_PERIOD_US,
-    };
+    let no_quota = CpuQuota { quota_us: 0, period_us: CPU_PERIOD_US };
     match key {
         "memory" => resources.memory_bytes = Some(number(value)?),
         "memswap" if value == "-1" => resources.memory_and_swap_bytes = Some(u64::MAX),
@@ -213,8 +199,7 @@ pub(super) fn is_true(text: &str) -> bool {
 }
 
 pub(crate) fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
-    text.parse()
-        .map_err(|error| format!("{text:?} is not a number: {error}"))
+    text.parse().map_err(|error| format!("{text:?} is not a number: {error}"))
 }
 
 /// Parses caches or outputs in JSON.
@@ -227,19 +212,13 @@ pub(crate) fn typed_list(text: &str) -> Result<Vec<Typed>, String> {
     }
     let entries = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let entries: Vec<Entry> = crate::json::convert(entries).map_err(|error| error.to_string())?;
-    let typed = |entry: Entry| Typed {
-        kind: entry.r#type,
-        attributes: entry.attrs,
-    };
+    let typed = |entry: Entry| Typed { kind: entry.r#type, attributes: entry.attrs };
     Ok(entries.into_iter().map(typed).collect())
 }
 
 fn cache_source(cache: &Typed) -> Result<Option<CacheSource>, String> {
     match cache.kind.as_str() {
-        "registry" => Ok(cache
-            .attributes
-            .get("ref")
-            .and_then(|name| cache_image(name))),
+        "registry" => Ok(cache.attributes.get("ref").and_then(|name| cache_image(name))),
         other => Err(format!("type {other:?} is not supported: use an image")),
     }
 }
@@ -253,9 +232,7 @@ fn cache_image(name: &str) -> Option<CacheSource> {
 pub(crate) fn names<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Reference>, String> {
     let parse = |text| crate::images::name::parse(text, "").map_err(|error| error.message);
     let names = texts.filter(|text| !text.is_empty()).map(parse);
-    names
-        .map(|name| name.map(Reference::with_default_tag))
-        .collect()
+    names.map(|name| name.map(Reference::with_default_tag)).collect()
 }
 
 #[cfg(test)]
@@ -263,9 +240,7 @@ mod tests {
     use super::*;
 
     fn parse(pairs: &[(&str, &str)]) -> Result<Options, String> {
-        let owned = pairs
-            .iter()
-            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let owned = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         Options::parse(&owned.collect())
     }
 
@@ -275,10 +250,7 @@ mod tests {
             ("add-hosts", "a=10.0.0.1,b=::1"),
             ("attest:sbom", "disabled=true"),
             ("build-arg:A:B", ""),
-            (
-                "cache-imports",
-                r#"[{"Type":"registry","Attrs":{"ref":"web:1"}}]"#,
-            ),
+            ("cache-imports", r#"[{"Type":"registry","Attrs":{"ref":"web:1"}}]"#),
             ("context:r:5000/base", "docker-image://web:1"),
             ("context:files", "local:_files"),
             ("cpuquota", "5000"),
@@ -286,25 +258,14 @@ mod tests {
             ("ulimit", "nofile=10:20"),
             ("vcs:revision", "1"),
         ]);
-        let Options {
-            request,
-            directories,
-            dockerfile_directory,
-            ..
-        } = options.unwrap();
+        let Options { request, directories, dockerfile_directory, .. } = options.unwrap();
         assert_eq!(request.hosts, ["a:10.0.0.1", "b:::1"]);
         assert_eq!(request.args["A:B"], "");
         assert_eq!(request.cache_from, [cache_image("web:1").unwrap()]);
-        assert_eq!(
-            request.contexts["r:5000/base"],
-            NamedContext::Image("web:1".to_owned())
-        );
+        assert_eq!(request.contexts["r:5000/base"], NamedContext::Image("web:1".to_owned()));
         assert_eq!(directories["files"], "_files");
         assert_eq!(dockerfile_directory.unwrap(), "dockerfile");
-        assert_eq!(
-            request.resources.cpu,
-            Some(CpuQuota::from_nano_cpus(50_000_000))
-        );
+        assert_eq!(request.resources.cpu, Some(CpuQuota::from_nano_cpus(50_000_000)));
         assert!(!request.ignores_cache && request.uncached_stages == ["a", "b"]);
         assert_eq!(request.ulimits[0].hard, 20);
     }
@@ -322,10 +283,7 @@ mod tests {
             export(r#"[{"Type":"inline"},{"Type":"registry","Attrs":{"ref":"a"}}]"#),
             Ok(true)
         );
-        assert_eq!(
-            export(r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#),
-            Ok(false)
-        );
+        assert_eq!(export(r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#), Ok(false));
         assert!(export(r#"[{"Type":"registry"}]"#).is_err());
         assert!(export(r#"[{"Type":"local"}]"#).is_err());
     }

@@ -46,8 +46,7 @@ impl Sessions {
             .keep_alive_while_idle(true)
             .handshake(connection)
             .await?;
-        self.0
-            .send_modify(|all| drop(all.insert(id.clone(), Session(sender))));
+        self.0.send_modify(|all| drop(all.insert(id.clone(), Session(sender))));
         let ended = connection.await;
         self.0.send_modify(|all| drop(all.remove(&id)));
         ended
@@ -59,9 +58,9 @@ impl Sessions {
             tokio::time::timeout(ARRIVAL_TIMEOUT, all.wait_for(|all| all.contains_key(id)));
         match arrived.await {
             Ok(Ok(all)) => Ok(all[id].clone()),
-            Ok(Err(_)) | Err(_) => Err(Status::not_found(format!(
-                "the client has no session {id:?}"
-            ))),
+            Ok(Err(_)) | Err(_) => {
+                Err(Status::not_found(format!("the client has no session {id:?}")))
+            }
         }
     }
 }
@@ -95,12 +94,8 @@ impl Session {
         name: &str,
     ) -> Result<Option<Received>, Status> {
         let name = name.to_owned();
-        let answer = async {
-            self.call(path, &[], stream::iter([Name { name }]))
-                .await?
-                .message()
-                .await
-        };
+        let answer =
+            async { self.call(path, &[], stream::iter([Name { name }])).await?.message().await };
         match answer.await {
             Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {
                 Ok(None)
@@ -110,16 +105,12 @@ impl Session {
     }
 
     pub(crate) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>, Status> {
-        let secret = self
-            .request("/moby.buildkit.secrets.v1.Secrets/GetSecret", id)
-            .await?;
+        let secret = self.request("/moby.buildkit.secrets.v1.Secrets/GetSecret", id).await?;
         Ok(secret.map(|Data { data }| data))
     }
 
     pub(crate) async fn has_agent(&self, id: &str) -> bool {
-        let checked = self
-            .request::<()>("/moby.sshforward.v1.SSH/CheckAgent", id)
-            .await;
+        let checked = self.request::<()>("/moby.sshforward.v1.SSH/CheckAgent", id).await;
         checked.is_ok_and(|answer| answer.is_some())
     }
 
@@ -129,9 +120,8 @@ impl Session {
         let input = ReaderStream::new(input).filter_map(|data| ready(data.ok()));
         let input = input.map(|data| Data { data: data.into() });
         let headers = [("buildkit.ssh.id", id)];
-        let mut answers = self
-            .call("/moby.sshforward.v1.SSH/ForwardAgent", &headers, input)
-            .await?;
+        let mut answers =
+            self.call("/moby.sshforward.v1.SSH/ForwardAgent", &headers, input).await?;
         while let Some(Data { data }) = answers.message().await? {
             output.write_all(&data).await?;
         }
@@ -141,12 +131,7 @@ impl Session {
     /// The archive that the client reads from its standard input.
     pub(crate) async fn upload(&self, path: &str) -> Result<Streaming<Data>, Status> {
         let headers = [("urlpath", path), ("urlhost", "buildkit-session")];
-        self.call(
-            "/moby.upload.v1.Upload/Pull",
-            &headers,
-            stream::pending::<Data>(),
-        )
-        .await
+        self.call("/moby.upload.v1.Upload/Pull", &headers, stream::pending::<Data>()).await
     }
 
     pub(crate) async fn credentials(&self, registry: &str) -> Result<Option<Credentials>, Status> {
@@ -154,20 +139,12 @@ impl Session {
             "docker.io" => "registry-1.docker.io",
             other => other,
         };
-        let found = self
-            .request("/moby.filesync.v1.Auth/Credentials", host)
-            .await?;
+        let found = self.request("/moby.filesync.v1.Auth/Credentials", host).await?;
         Ok(found.and_then(|CredentialsResponse { username, secret }| {
             match (username.is_empty(), secret.is_empty()) {
                 (_, true) => None,
-                (true, false) => Some(Credentials::IdentityToken {
-                    username,
-                    token: secret,
-                }),
-                (false, false) => Some(Credentials::Password {
-                    username,
-                    password: secret,
-                }),
+                (true, false) => Some(Credentials::IdentityToken { username, token: secret }),
+                (false, false) => Some(Credentials::Password { username, password: secret }),
             }
         }))
     }
@@ -188,9 +165,7 @@ fn metadata(headers: &[(&'static str, &str)]) -> MetadataMap {
         metadata.append(*key, value.parse().expect("it only has printable ASCII"));
     }
     for key in encoded {
-        let key: AsciiMetadataKey = format!("{key}-encoded")
-            .parse()
-            .expect("keys are constants");
+        let key: AsciiMetadataKey = format!("{key}-encoded").parse().expect("keys are constants");
         metadata.insert(key, MetadataValue::from_static("1"));
     }
     metadata

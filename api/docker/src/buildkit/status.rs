@@ -18,10 +18,7 @@ pub(crate) struct Steps {
 
 impl Steps {
     pub(crate) fn new(build: &str) -> Self {
-        Self {
-            build: build.to_owned(),
-            started: BTreeMap::new(),
-        }
+        Self { build: build.to_owned(), started: BTreeMap::new() }
     }
 
     fn digest(&self, step: u32) -> String {
@@ -30,17 +27,10 @@ impl Steps {
 
     pub(crate) fn status(&mut self, event: Event, now: Timestamp) -> StatusResponse {
         let now = now.since(Timestamp::default());
-        let now = Time {
-            seconds: now.as_secs(),
-            nanos: now.subsec_nanos(),
-        };
+        let now = Time { seconds: now.as_secs(), nanos: now.subsec_nanos() };
         let mut status = StatusResponse::default();
         match event {
-            Event::Step {
-                number,
-                title,
-                state,
-            } => status.vertexes.push(Vertex {
+            Event::Step { number, title, state } => status.vertexes.push(Vertex {
                 digest: self.digest(number),
                 name: title.to_string(),
                 is_cached: state == StepState::Cached,
@@ -51,11 +41,7 @@ impl Steps {
                     StepState::Started | StepState::Completed | StepState::Cached => String::new(),
                 },
             }),
-            Event::Output {
-                step,
-                is_error,
-                bytes,
-            } => status.logs.push(Log {
+            Event::Output { step, is_error, bytes } => status.logs.push(Log {
                 vertex: self.digest(step),
                 time: Some(now),
                 stream: if is_error { 2 } else { 1 },

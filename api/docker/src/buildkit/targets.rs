@@ -13,18 +13,10 @@ const SCHEME: &str = "swarm-build://";
 /// The graph that stands for a build.
 pub(super) fn definition(build: &str) -> Definition {
     let name = format!("{SCHEME}{build}");
-    let source = Operation {
-        inputs: Vec::new(),
-        source: Some(Name { name: name.clone() }),
-    };
+    let source = Operation { inputs: Vec::new(), source: Some(Name { name: name.clone() }) };
     let source = source.encode_to_vec();
     let digest = Digest::of(&source).to_string();
-    let result = Operation {
-        inputs: vec![Name {
-            name: digest.clone(),
-        }],
-        source: None,
-    };
+    let result = Operation { inputs: vec![Name { name: digest.clone() }], source: None };
     // Clients refuse an operation without metadata.
     let description = [("llb.customname".to_owned(), name)].into();
     Definition {

@@ -42,55 +42,36 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
     let api = Arc::clone(&request.api);
     let slot = api.containers.reserve()?;
     let size = match config.tty {
-        true => api
-            .containers
-            .terminals
-            .of(target.id, &api.machine.containers),
+        true => api.containers.terminals.of(target.id, &api.machine.containers),
         false => watch::Sender::default(),
     };
     let sizes = size.subscribe();
     let terminal = *size.borrow();
-    let start = StartAttach {
-        has_input: streams.stdin,
-        terminal,
-        with_logs,
-    };
+    let start = StartAttach { has_input: streams.stdin, terminal, with_logs };
     // When it is answered, no output is lost: the client starts the container only then.
     let mut session = open(&target, start).await?;
-    Ok(hijack(
-        slot,
-        request,
-        streams.is_framed,
-        |mut client| async move {
-            let end = session.connect(&mut client, &streams, sizes).await;
-            // Clients learn from their other requests why a container has not started.
-            if let End::Failed(status) = &end
-                && status.code() != Code::Aborted
-            {
-                session::show(&mut client, &streams, status.message()).await;
-            }
-            if matches!(end, End::Detached) {
-                session.detach().await;
-            } else {
-                drop(session);
-            }
-            drop(size);
-            client.close().await;
-        },
-    ))
+    Ok(hijack(slot, request, streams.is_framed, |mut client| async move {
+        let end = session.connect(&mut client, &streams, sizes).await;
+        // Clients learn from their other requests why a container has not started.
+        if let End::Failed(status) = &end
+            && status.code() != Code::Aborted
+        {
+            session::show(&mut client, &streams, status.message()).await;
+        }
+        if matches!(end, End::Detached) {
+            session.detach().await;
+        } else {
+            drop(session);
+        }
+        drop(size);
+        client.close().await;
+    }))
 }
 
 async fn open(target: &Target, start: StartAttach) -> Result<Session, Error> {
     let (requests, stream) = session::requests(Part::Attach(start));
-    let responses = target
-        .client()
-        .attach(target.request(stream))
-        .await?
-        .into_inner();
-    Ok(Session {
-        requests,
-        responses,
-    })
+    let responses = target.client().attach(target.request(stream)).await?.into_inner();
+    Ok(Session { requests, responses })
 }
 
 /// Answers a client that does not follow the output.
@@ -108,19 +89,14 @@ async fn earlier_output(
     };
     let format = Format::new(&Query::default(), !streams.is_framed);
     let mut parts = log_parts(target, options, format).await?;
-    Ok(hijack(
-        slot,
-        request,
-        streams.is_framed,
-        |mut client| async move {
-            while let Some(part) = parts.next().await {
-                if client.output.write_all(&part).await.is_err() {
-                    return;
-                }
+    Ok(hijack(slot, request, streams.is_framed, |mut client| async move {
+        while let Some(part) = parts.next().await {
+            if client.output.write_all(&part).await.is_err() {
+                return;
             }
-            client.close().await;
-        },
-    ))
+        }
+        client.close().await;
+    }))
 }
 
 pub(crate) async fn resize(mut request: Request) -> Answer {
@@ -129,10 +105,7 @@ pub(crate) async fn resize(mut request: Request) -> Answer {
     let described = target.describe().await?;
     described.check_running()?;
     let api = &request.api;
-    let size = api
-        .containers
-        .terminals
-        .of(target.id, &api.machine.containers);
+    let size = api.containers.terminals.of(target.id, &api.machine.containers);
     size.send_replace(Some(new));
     if described.config.tty && size.receiver_count() == 0 {
         if let Ok(containers) = here(&target).await {
@@ -140,17 +113,11 @@ pub(crate) async fn resize(mut request: Request) -> Answer {
             containers.resize(key, new.rows, new.columns).await?;
         } else {
             // Only attached clients reach a terminal on another node.
-            let start = StartAttach {
-                terminal: Some(new),
-                ..StartAttach::default()
-            };
+            let start = StartAttach { terminal: Some(new), ..StartAttach::default() };
             open(&target, start).await?;
         }
     }
-    let size = [
-        ("height", new.rows.to_string()),
-        ("width", new.columns.to_string()),
-    ];
+    let size = [("height", new.rows.to_string()), ("width", new.columns.to_string())];
     target.report("resize", &size).await;
     Ok(empty(StatusCode::OK))
 }

@@ -45,21 +45,13 @@ pub(crate) async fn stop(mut request: Request) -> Answer {
             .map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
     });
     let stopped = target.client().stop(stop).await;
-    done(
-        stopped
-            .map_err(|status| refusal(&target, status))?
-            .into_inner()
-            .was_running,
-    )
+    done(stopped.map_err(|status| refusal(&target, status))?.into_inner().was_running)
 }
 
 pub(crate) async fn restart(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
-    target
-        .containers()
-        .restart(target.own_key()?, options)
-        .await?;
+    target.containers().restart(target.own_key()?, options).await?;
     done(true)
 }
 
@@ -70,14 +62,8 @@ pub(crate) async fn kill(mut request: Request) -> Answer {
         target.containers().kill(target.own_key()?, signal).await?;
         return done(true);
     }
-    let kill = target.request(KillRequest {
-        signal: signal.number(),
-    });
-    target
-        .client()
-        .kill(kill)
-        .await
-        .map_err(|status| refusal(&target, status))?;
+    let kill = target.request(KillRequest { signal: signal.number() });
+    target.client().kill(kill).await.map_err(|status| refusal(&target, status))?;
     done(true)
 }
 
@@ -91,10 +77,7 @@ fn refusal(target: &Target, status: Status) -> Error {
 }
 
 fn elsewhere(target: &Target) -> String {
-    format!(
-        "container {} is on another node: send this request there",
-        target.key
-    )
+    format!("container {} is on another node: send this request there", target.key)
 }
 
 /// The containers of this machine, if the target is one of them.
@@ -116,10 +99,7 @@ pub(crate) async fn unpause(request: Request) -> Answer {
 
 async fn set_paused(mut request: Request, is_paused: bool) -> Answer {
     let target = Target::of(&mut request).await?;
-    target
-        .containers()
-        .pause(target.own_key()?, is_paused)
-        .await?;
+    target.containers().pause(target.own_key()?, is_paused).await?;
     done(true)
 }
 
@@ -143,11 +123,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     new.apply_resources(&mut resources)?;
     control_api::validate::resources(&resources)?;
     let limits = (resources, new.cpu_period_us());
-    local
-        .update(key, restart, move |stored, period| {
-            (*stored, *period) = limits
-        })
-        .await?;
+    local.update(key, restart, move |stored, period| (*stored, *period) = limits).await?;
     if !requested.is_empty() {
         local.note_requested(key, requested).await?;
     }
@@ -167,21 +143,13 @@ pub(crate) async fn remove(mut request: Request) -> Answer {
             target.key
         )));
     }
-    target
-        .containers()
-        .remove(target.own_key()?, force, with_volumes)
-        .await?;
+    target.containers().remove(target.own_key()?, force, with_volumes).await?;
     done(true)
 }
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let filters = request.query.filters()?.allow(selection::prune::KEYS)?;
-    let (ids, bytes) = request
-        .api
-        .machine
-        .containers
-        .prune(filters.as_slice())
-        .await?;
+    let (ids, bytes) = request.api.machine.containers.prune(filters.as_slice()).await?;
     ok(&json!({"ContainersDeleted": (!ids.is_empty()).then_some(ids), "SpaceReclaimed": bytes}))
 }
 
@@ -191,16 +159,11 @@ fn stop_options(query: &Query) -> Result<StopOptions, Error> {
         let grace = syntax::duration::grace_period(text);
         grace.map_err(|problem| Error::invalid(format!("invalid timeout {text:?}: {problem}")))
     });
-    Ok(StopOptions {
-        signal: signal(query)?,
-        grace: grace.transpose()?,
-    })
+    Ok(StopOptions { signal: signal(query)?, grace: grace.transpose()? })
 }
 
 fn signal(query: &Query) -> Result<Option<Signal>, Error> {
     let text = query.get("signal");
-    let signal = (!text.is_empty())
-        .then(|| text.parse::<Signal>())
-        .transpose();
+    let signal = (!text.is_empty()).then(|| text.parse::<Signal>()).transpose();
     signal.map_err(|problem| Error::invalid(format!("Invalid signal: {text}: {problem}")))
 }

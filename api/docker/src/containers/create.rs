@@ -16,9 +16,7 @@ use crate::{Error, refused};
 pub(crate) async fn create(mut request: Request) -> Answer {
     let object = request.object().await?;
     if object.is_empty() {
-        return Err(Error::invalid(
-            "Config cannot be empty in order to create a container",
-        ));
+        return Err(Error::invalid("Config cannot be empty in order to create a container"));
     }
     let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
     let requested = new.requested(&object);

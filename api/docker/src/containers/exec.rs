@@ -54,9 +54,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     described.check_awake()?;
     // Other nodes only look for the user when the program starts.
     if let Ok(containers) = here(&target).await {
-        containers
-            .check_user(target.id.as_str(), &config.user)
-            .await?;
+        containers.check_user(target.id.as_str(), &config.user).await?;
     }
     let id = request.api.containers.execs.add(Exec {
         id: new_id(),
@@ -98,14 +96,9 @@ pub(crate) async fn start(mut request: Request) -> Answer {
         return Ok(empty(StatusCode::OK));
     }
     // The program starts after the response: docker-py loses output that arrives together with it.
-    Ok(hijack(
-        slot,
-        request,
-        streams.is_framed,
-        |client| async move {
-            run.serve(&target, client, &streams).await;
-        },
-    ))
+    Ok(hijack(slot, request, streams.is_framed, |client| async move {
+        run.serve(&target, client, &streams).await;
+    }))
 }
 
 /// The run of a program, which has failed if it is dropped without a result.
@@ -122,21 +115,12 @@ impl Run {
         });
         match is_first {
             true => Ok(Self(exec)),
-            false => Err(Error::conflict(format!(
-                "exec command {} has already run",
-                exec.id
-            ))),
+            false => Err(Error::conflict(format!("exec command {} has already run", exec.id))),
         }
     }
 
     async fn open(&self, target: &Target, has_input: bool) -> Result<Session, Status> {
-        let Exec {
-            id,
-            args,
-            config,
-            size,
-            ..
-        } = &*self.0;
+        let Exec { id, args, config, size, .. } = &*self.0;
         let size = *size.borrow();
         let (requests, stream) = session::requests(Part::Start(StartExec {
             args: args.clone(),
@@ -156,10 +140,7 @@ impl Run {
         if let Some(pid) = pid.and_then(|pid| pid.to_str().ok()?.parse().ok()) {
             self.0.pid.get_or_init(|| pid);
         }
-        Ok(Session {
-            requests,
-            responses: started.into_inner(),
-        })
+        Ok(Session { requests, responses: started.into_inner() })
     }
 
     async fn serve(self, target: &Target, mut client: Connection, streams: &Streams) {
@@ -193,12 +174,7 @@ impl Run {
                 stderr: streams.stderr && (ended.is_err() || !streams.stdout),
                 ..streams.clone()
             };
-            session::show(
-                &mut client,
-                &streams,
-                &format!("exec failed: {problem}{words}"),
-            )
-            .await;
+            session::show(&mut client, &streams, &format!("exec failed: {problem}{words}")).await;
         }
         // Clients ask for the exit code once, when the output has ended.
         self.end(ended.ok());
@@ -233,15 +209,8 @@ pub(crate) async fn resize(request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let exec = find(&request)?;
-    let container = Target::find(
-        Arc::clone(&request.api),
-        request.origin,
-        exec.container.clone(),
-    );
-    if container
-        .await
-        .is_err_and(|error| error.status == http::StatusCode::NOT_FOUND)
-    {
+    let container = Target::find(Arc::clone(&request.api), request.origin, exec.container.clone());
+    if container.await.is_err_and(|error| error.status == http::StatusCode::NOT_FOUND) {
         return Err(unknown(&request));
     }
     let (config, state) = (&exec.config, *exec.state.borrow());

@@ -69,10 +69,7 @@ async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
 /// An error of a node, with the name of the container that the client knows.
 fn renamed(target: &Target, status: Status) -> Error {
     let error = Error::from(status);
-    Error::new(
-        error.status,
-        error.message.replace(target.id.as_str(), &target.key),
-    )
+    Error::new(error.status, error.message.replace(target.id.as_str(), &target.key))
 }
 
 /// Converts `st_mode` to the bits of Go.
@@ -120,10 +117,7 @@ where
     let first = parts.try_next().await?;
     let parts = stream::iter(first.map(Ok)).chain(parts);
     let parts = parts.try_filter(|part| ready(!part.is_empty()));
-    Ok(response::stream(
-        Some(kind),
-        parts.map_ok(Bytes::from).map_err(io::Error::other),
-    ))
+    Ok(response::stream(Some(kind), parts.map_ok(Bytes::from).map_err(io::Error::other)))
 }
 
 pub(crate) async fn write(mut request: Request) -> Answer {
@@ -149,12 +143,8 @@ pub(crate) async fn write(mut request: Request) -> Answer {
         let mut is_empty = true;
         loop {
             let part = tokio::time::timeout(PART_TIMEOUT, body.try_next()).await;
-            let late = |_| {
-                Error::new(
-                    StatusCode::REQUEST_TIMEOUT,
-                    "the archive did not arrive in time",
-                )
-            };
+            let late =
+                |_| Error::new(StatusCode::REQUEST_TIMEOUT, "the archive did not arrive in time");
             let broken = |error| Error::invalid(format!("failed to read the body: {error}"));
             let Some(data) = part.map_err(late)?.map_err(broken)? else {
                 if is_empty {
@@ -180,11 +170,8 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
     let mut changes = vec![];
     while let Some(part) = parts.message().await? {
         // The numbers of the kinds are those of Docker.
-        changes.extend(
-            part.changes
-                .into_iter()
-                .map(|it| json!({"Path": it.path, "Kind": it.kind})),
-        );
+        changes
+            .extend(part.changes.into_iter().map(|it| json!({"Path": it.path, "Kind": it.kind})));
     }
     ok(&(!changes.is_empty()).then_some(changes))
 }
@@ -192,9 +179,7 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
 pub(crate) async fn export(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let Ok(containers) = here(&target).await else {
-        let request = target.request(ExportRequest {
-            key: target.id.to_string(),
-        });
+        let request = target.request(ExportRequest { key: target.id.to_string() });
         let parts = target.files_client().export(request).await?.into_inner();
         return archive("application/octet-stream", parts.map_ok(|part| part.data)).await;
     };
@@ -209,9 +194,7 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
     let key = query.get("container").to_owned();
     let target = Target::find(Arc::clone(&request.api), request.origin, key).await?;
     let lines = query.all("changes").flat_map(str::lines);
-    let lines = lines
-        .filter(|line| !line.trim().is_empty())
-        .map(str::to_owned);
+    let lines = lines.filter(|line| !line.trim().is_empty()).map(str::to_owned);
     let commit = Commit {
         image: match (query.get("repo"), query.get("tag")) {
             (name @ "", _) | (name, "") => name.to_owned(),
@@ -220,18 +203,11 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
         author: query.get("author").to_owned(),
         message: query.get("comment").to_owned(),
         healthcheck: config.healthcheck.take(),
-        changes: config
-            .into_instructions()
-            .into_iter()
-            .chain(lines)
-            .collect(),
+        changes: config.into_instructions().into_iter().chain(lines).collect(),
         pause: query.get("pause").is_empty() || query.flag("pause"),
     };
     let id = match here(&target).await {
-        Ok(containers) => containers
-            .commit(target.id.as_str(), commit)
-            .await?
-            .to_string(),
+        Ok(containers) => containers.commit(target.id.as_str(), commit).await?.to_string(),
         Err(_) => commit_on_its_node(&target, commit).await?,
     };
     Ok(json_response(StatusCode::CREATED, &json!({"Id": id})))

@@ -35,10 +35,7 @@ pub(crate) async fn summaries(
     let now = Timestamp::now();
     let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (name, linked) in api.machine.containers.link_names() {
-        link_names
-            .entry(linked.container_id())
-            .or_default()
-            .push(name);
+        link_names.entry(linked.container_id()).or_default().push(name);
     }
     let summaries = selected.into_iter().map(|(container, document)| {
         let names = link_names.remove(&container.id).unwrap_or_default();

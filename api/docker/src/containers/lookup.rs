@@ -82,19 +82,14 @@ struct LogConfig {
 impl Described {
     pub(super) fn log_driver(&self) -> LogDriver {
         let LogConfig { driver, config } = &self.host_config.log_config;
-        LogDriver {
-            name: driver.clone(),
-            options: config.clone().unwrap_or_default(),
-        }
+        LogDriver { name: driver.clone(), options: config.clone().unwrap_or_default() }
     }
 
     /// Refuses a container whose processes cannot respond at the moment.
     pub(super) fn check_awake(&self) -> Result<(), Error> {
         let problem = match &self.state {
             State { paused: true, .. } => "is paused, unpause the container first",
-            State {
-                restarting: true, ..
-            } => "is restarting, wait until the container is running",
+            State { restarting: true, .. } => "is restarting, wait until the container is running",
             _ => return Ok(()),
         };
         Err(Error::conflict(format!("Container {} {problem}", self.id)))
@@ -103,10 +98,7 @@ impl Described {
     pub(super) fn check_running(&self) -> Result<(), Error> {
         match self.state.running {
             true => Ok(()),
-            false => Err(Error::conflict(format!(
-                "container {} is not running",
-                self.id
-            ))),
+            false => Err(Error::conflict(format!("container {} is not running", self.id))),
         }
     }
 }
@@ -123,23 +115,13 @@ impl Target {
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
         // As in the router, readers only reach the containers of tasks.
         let is_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
-        let local = if is_local {
-            api.machine.containers.find_local(&key)?
-        } else {
-            None
-        };
+        let local = if is_local { api.machine.containers.find_local(&key)? } else { None };
         let id = match &local {
             Some(found) => Some(found.id),
             None => task(&api, key.trim_start_matches('/')).await?,
         };
         let id = id.ok_or_else(|| Error::not_found(format!("No such container: {key}")))?;
-        Ok(Self {
-            id,
-            key,
-            local,
-            api,
-            origin,
-        })
+        Ok(Self { id, key, local, api, origin })
     }
 
     /// The key for the containers without a service. The managers decide about the others.

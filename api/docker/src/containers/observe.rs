@@ -48,19 +48,13 @@ pub(crate) async fn inspect(mut request: Request) -> Answer {
     if request.version < SEPARATE_ALIASES
         && let Ok(mut fields) = serde_json::from_str::<Value>(&document)
     {
-        let networks = fields
-            .pointer_mut("/NetworkSettings/Networks")
-            .and_then(Value::as_object_mut);
-        networks
-            .into_iter()
-            .flat_map(Map::values_mut)
-            .for_each(add_own_names);
+        let networks =
+            fields.pointer_mut("/NetworkSettings/Networks").and_then(Value::as_object_mut);
+        networks.into_iter().flat_map(Map::values_mut).for_each(add_own_names);
         document = fields.to_string();
     }
     let mut response = response::with_body(StatusCode::OK, document + "\n");
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     Ok(response)
 }
 
@@ -68,11 +62,8 @@ pub(crate) async fn inspect(mut request: Request) -> Answer {
 fn add_own_names(network: &mut Value) {
     if let Some([_, others @ ..]) = network["DNSNames"].as_array().map(Vec::as_slice) {
         let mut aliases = network["Aliases"].as_array().cloned().unwrap_or_default();
-        let missing: Vec<Value> = others
-            .iter()
-            .filter(|name| !aliases.contains(name))
-            .cloned()
-            .collect();
+        let missing: Vec<Value> =
+            others.iter().filter(|name| !aliases.contains(name)).cloned().collect();
         aliases.extend(missing);
         network["Aliases"] = aliases.into();
     }
@@ -87,10 +78,7 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     // A description costs more than the last lines of a log.
     let (driver, has_terminal) = match &target.local {
-        Some(local) => (
-            target.containers().log_driver(local)?,
-            local.spec.task.container.tty,
-        ),
+        Some(local) => (target.containers().log_driver(local)?, local.spec.task.container.tty),
         None => {
             let described = target.describe().await?;
             (described.log_driver(), described.config.tty)
@@ -103,10 +91,7 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
         // Reports a container that is being removed as missing.
         target.describe().await?;
     }
-    Ok(response::stream(
-        format.content_type(request.version),
-        parts?.map(Ok),
-    ))
+    Ok(response::stream(format.content_type(request.version), parts?.map(Ok)))
 }
 
 /// Refuses a log driver that keeps no logs.
@@ -129,9 +114,7 @@ pub(super) async fn log_parts(
     // The router would encode and decode each line. It ends the readers that follow when the daemon stops.
     if target.local.is_some() && !options.follow {
         let write = Box::new(move |chunk: &mut Vec<u8>, line: &LogLine| format.line(chunk, line));
-        let chunks = target
-            .containers()
-            .formatted_logs(target.id.as_str(), options, write);
+        let chunks = target.containers().formatted_logs(target.id.as_str(), options, write);
         return Ok(chunks
             .await?
             .map(move |chunk| match chunk {
@@ -144,9 +127,7 @@ pub(super) async fn log_parts(
             })
             .boxed());
     }
-    let request = target.request(ReadLogsRequest {
-        options: Some(options.into()),
-    });
+    let request = target.request(ReadLogsRequest { options: Some(options.into()) });
     let batches = target.client().read_logs(request).await?.into_inner();
     let parts = batches.map(move |batch| {
         let lines = match batch {
@@ -181,12 +162,7 @@ pub(super) async fn log_parts(
 
 pub(crate) async fn top(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    let ps_args = request
-        .query
-        .get("ps_args")
-        .split_whitespace()
-        .map(str::to_owned)
-        .collect();
+    let ps_args = request.query.get("ps_args").split_whitespace().map(str::to_owned).collect();
     let request = target.request(ListProcessesRequest { ps_args });
     let list = target.client().list_processes(request).await?.into_inner();
     target.report("top", &[]).await;
@@ -205,10 +181,7 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
     let described = target.describe().await?;
     let mut previous = Statistics::of_stopped(described.id, described.name);
     let interval = u64::try_from(STATISTICS_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
-    let watched = target.request(WatchStatisticsRequest {
-        containers: vec![],
-        interval,
-    });
+    let watched = target.request(WatchStatisticsRequest { containers: vec![], interval });
     let responses = match target.client().watch_statistics(watched).await {
         Ok(responses) => responses.into_inner(),
         Err(status) if [Code::NotFound, Code::FailedPrecondition].contains(&status.code()) => {
@@ -228,10 +201,7 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
         return Ok(documents(all.map_err(io::Error::other)));
     }
     // The use of the processors is the difference between two measurements.
-    let mut first: Vec<_> = all
-        .take(if is_immediate { 1 } else { 2 })
-        .try_collect()
-        .await?;
+    let mut first: Vec<_> = all.take(if is_immediate { 1 } else { 2 }).try_collect().await?;
     ok(&first.pop().unwrap_or(stopped))
 }
 
@@ -250,15 +220,10 @@ pub(crate) async fn wait(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let ended = async move {
         if target.local.is_some() {
-            let exit = target
-                .containers()
-                .wait_local(target.id.as_str(), own)
-                .await?;
+            let exit = target.containers().wait_local(target.id.as_str(), own).await?;
             return Ok::<_, Error>(exit.code);
         }
-        let request = target.request(WaitRequest {
-            condition: remote.into(),
-        });
+        let request = target.request(WaitRequest { condition: remote.into() });
         Ok(target.client().wait(request).await?.into_inner().exit_code)
     };
     let mut ended = ended.boxed();

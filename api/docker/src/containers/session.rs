@@ -57,25 +57,17 @@ pub(super) struct Session {
 /// The requests of a session, with the first one.
 pub(super) fn requests(first: Part) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
     let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
-    sender
-        .try_send(message(first))
-        .expect("a new channel has room");
+    sender.try_send(message(first)).expect("a new channel has room");
     (sender, ReceiverStream::new(receiver))
 }
 
 fn message(part: Part) -> ExecRequest {
-    ExecRequest {
-        request: Some(part),
-    }
+    ExecRequest { request: Some(part) }
 }
 
 /// Parses a key sequence; an empty one is Docker's default.
 pub(super) fn detach_keys(text: &str) -> Result<DetachKeys, Error> {
-    let keys = if text.is_empty() {
-        "ctrl-p,ctrl-q"
-    } else {
-        text
-    };
+    let keys = if text.is_empty() { "ctrl-p,ctrl-q" } else { text };
     let keys = keys.parse();
     keys.map_err(|problem| {
         Error::invalid(format!("Invalid detach keys ({text}) provided: {problem}"))
@@ -89,10 +81,7 @@ pub(super) fn terminal_size(query: &Query) -> Result<TerminalSize, Error> {
         let invalid = |_| Error::invalid(format!("invalid resize {what} {text:?}: use 0 to 65535"));
         text.parse::<u16>().map(u32::from).map_err(invalid)
     };
-    Ok(TerminalSize {
-        rows: number("h", "height")?,
-        columns: number("w", "width")?,
-    })
+    Ok(TerminalSize { rows: number("h", "height")?, columns: number("w", "width")? })
 }
 
 /// The size in the field `ConsoleSize`, unless it is zero.
@@ -147,11 +136,7 @@ impl Session {
     /// Leaves the program of a container on purpose, which its node reports.
     pub(super) async fn detach(self) {
         let detached = async move {
-            drop(
-                self.requests
-                    .send(message(Part::Detach(DetachExec {})))
-                    .await,
-            );
+            drop(self.requests.send(message(Part::Detach(DetachExec {}))).await);
             self.finish().await
         };
         // A program that does not read its input delays the request.
@@ -198,20 +183,14 @@ async fn output(
             Ok(Event::Result(result)) => return Ok(End::Exited(result)),
             Err(status) => return Ok(End::Failed(status)),
         };
-        client
-            .write_all(&frames::frame(stream, &bytes, streams.is_framed))
-            .await?;
+        client.write_all(&frames::frame(stream, &bytes, streams.is_framed)).await?;
         client.flush().await?;
     }
 }
 
 /// Shows an error of the daemon like output of the program.
 pub(super) async fn show(client: &mut Connection, streams: &Streams, text: &str) {
-    let stream = if streams.stderr {
-        Stream::Stderr
-    } else {
-        Stream::Stdout
-    };
+    let stream = if streams.stderr { Stream::Stderr } else { Stream::Stdout };
     let frame = frames::frame(stream, format!("{text}\r\n").as_bytes(), streams.is_framed);
     // The client may have disconnected.
     drop(client.output.write_all(&frame).await);

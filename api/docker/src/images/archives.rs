@@ -49,10 +49,7 @@ pub(crate) async fn save(request: Request) -> Answer {
         Ok(()) => Ok(Bytes::new()),
         Err(error) => Err(io::Error::other(error)),
     });
-    Ok(response::stream(
-        Some("application/x-tar"),
-        chunks.chain(end),
-    ))
+    Ok(response::stream(Some("application/x-tar"), chunks.chain(end)))
 }
 
 /// Sends an archive to the client.
@@ -73,21 +70,11 @@ impl Write for Chunks {
 pub(crate) async fn load(request: Request) -> Answer {
     name::require_own_platform(&request.query)?;
     let images = request.api.machine.images.clone();
-    let loading = upload::receive(request.body.into_data_stream(), |archive| {
-        images.load(archive)
-    });
+    let loading = upload::receive(request.body.into_data_stream(), |archive| images.load(archive));
     let (loaded, skipped) = loading.await?;
-    let mut lines: Vec<_> = skipped
-        .iter()
-        .map(|text| format!("Skipped {text}\n"))
-        .collect();
+    let mut lines: Vec<_> = skipped.iter().map(|text| format!("Skipped {text}\n")).collect();
     for image in loaded {
-        lines.extend(
-            image
-                .names
-                .iter()
-                .map(|name| format!("Loaded image: {name}\n")),
-        );
+        lines.extend(image.names.iter().map(|name| format!("Loaded image: {name}\n")));
         if image.names.is_empty() {
             lines.push(format!("Loaded image ID: {}\n", image.id));
         }

@@ -38,10 +38,9 @@ fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
         Ok(match [(); 3].map(|()| parts.next().unwrap_or_default()) {
             ["linux", "", ""] => own,
             [architecture, "", ""] => Platform::new(&own.os, architecture),
-            [os, architecture, variant] => Platform {
-                variant: variant.to_owned(),
-                ..Platform::new(os, architecture)
-            },
+            [os, architecture, variant] => {
+                Platform { variant: variant.to_owned(), ..Platform::new(os, architecture) }
+            }
         })
     };
     let given = query.all("platform").filter(|text| !text.is_empty());

@@ -53,12 +53,8 @@ impl Execs {
         let mut all = self.all();
         if all.len() >= EXECS_MAX {
             // Fewer sessions than this can run.
-            let idle = all
-                .iter()
-                .filter(|(_, it)| *it.state.borrow() != State::Running);
-            let oldest = idle
-                .min_by_key(|(_, it)| it.created)
-                .map(|(id, _)| id.clone());
+            let idle = all.iter().filter(|(_, it)| *it.state.borrow() != State::Running);
+            let oldest = idle.min_by_key(|(_, it)| it.created).map(|(id, _)| id.clone());
             all.remove(&oldest.unwrap_or_default());
         }
         all.insert(id.clone(), Arc::new(exec));
@@ -69,10 +65,8 @@ impl Execs {
     pub(crate) fn of_container(&self, container: &str) -> Vec<String> {
         let all = self.all();
         let has_ended = |exec: &Exec| matches!(*exec.state.borrow(), State::Exited(_));
-        let mut found: Vec<&Arc<Exec>> = all
-            .values()
-            .filter(|exec| exec.container == container && !has_ended(exec))
-            .collect();
+        let mut found: Vec<&Arc<Exec>> =
+            all.values().filter(|exec| exec.container == container && !has_ended(exec)).collect();
         found.sort_by_key(|exec| exec.created);
         found.iter().map(|exec| exec.id.clone()).collect()
     }

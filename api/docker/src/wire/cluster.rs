@@ -11,10 +11,7 @@ use store::subnets::POOLS_V4;
 
 pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
     let network = &cluster.spec.network;
-    let next = cluster
-        .root_rotation
-        .as_ref()
-        .map(|rotation| &rotation.issuer);
+    let next = cluster.root_rotation.as_ref().map(|rotation| &rotation.issuer);
     let issuer = next.or(cluster.issuer.as_ref());
     let mut pools: Vec<IpNet> = network.pools.iter().map(|pool| pool.base).collect();
     if pools.is_empty() {
@@ -33,10 +30,7 @@ pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
         },
         root_rotation_in_progress: cluster.root_rotation.is_some(),
         default_addr_pool: pools,
-        subnet_size: network
-            .pools
-            .first()
-            .map_or(SUBNET_SIZE_DEFAULT, |pool| pool.size),
+        subnet_size: network.pools.first().map_or(SUBNET_SIZE_DEFAULT, |pool| pool.size),
         data_path_port: network.data_path_port,
         join_tokens: with_tokens.then(|| JoinTokens {
             worker: cluster.worker_token.clone(),
@@ -46,10 +40,7 @@ pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
 }
 
 pub(crate) fn node(view: &NodeView, cluster: &ClusterView) -> Node {
-    let next = cluster
-        .root_rotation
-        .iter()
-        .map(|next| (&next.trust_root_digest, &next.cert_pem));
+    let next = cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
     let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
     let tls = TlsInfo::of_node(&view.node, roots);
     Node::new(&view.node, view.leader, view.reachable, tls)
@@ -66,11 +57,7 @@ pub(crate) fn service(view: &ServiceView, with_status: bool) -> Service {
 }
 
 pub(crate) fn task(task: &types::Task, networks: &Networks) -> Task {
-    Task::new(
-        task,
-        worker_api::containers::container_id(task.id),
-        networks,
-    )
+    Task::new(task, worker_api::containers::container_id(task.id), networks)
 }
 
 /// Adds the nodes of a cluster network, and its services if requested.
@@ -82,10 +69,7 @@ pub(crate) fn with_details(
     let peers = details.peers.iter().map(|peer| Peer {
         name: peer.name.clone(),
         id: String::new(),
-        ip: peer
-            .data_path
-            .first()
-            .map_or_else(String::new, ToString::to_string),
+        ip: peer.data_path.first().map_or_else(String::new, ToString::to_string),
     });
     network.peers = (!details.peers.is_empty()).then(|| peers.collect());
     if !is_verbose {
@@ -106,10 +90,7 @@ pub(crate) fn with_details(
             vip: address(service.virtual_ips.first()),
             ports: ports
                 .map(|port| {
-                    format!(
-                        "Target: {}, Publish: {}",
-                        port.target_port, port.published_port
-                    )
+                    format!("Target: {}, Publish: {}", port.target_port, port.published_port)
                 })
                 .collect(),
             local_lb_index: 0,

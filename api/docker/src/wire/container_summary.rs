@@ -69,21 +69,16 @@ impl ContainerSummary {
         with_size: bool,
         now: Timestamp,
     ) -> Self {
-        document
-            .mounts
-            .sort_by(|one, other| one.destination.cmp(&other.destination));
+        document.mounts.sort_by(|one, other| one.destination.cmp(&other.destination));
         for endpoint in document.network_settings.networks.values_mut() {
             // As in Docker, only the description of a single container has these.
             (endpoint.links, endpoint.aliases, endpoint.dns_names) = (None, None, None);
             endpoint.driver_opts = None;
         }
-        let words = container
-            .command
-            .iter()
-            .map(|word| match word.contains(' ') {
-                true => format!("'{word}'"),
-                false => word.clone(),
-            });
+        let words = container.command.iter().map(|word| match word.contains(' ') {
+            true => format!("'{word}'"),
+            false => word.clone(),
+        });
         let names = link_names.iter().chain([&container.name]);
         let mut names: Vec<String> = names.map(|name| format!("/{name}")).collect();
         names.sort_unstable();
@@ -100,9 +95,7 @@ impl ContainerSummary {
                 network_mode: document.host_config.network_mode,
                 annotations: document.host_config.annotations,
             },
-            network_settings: NetworkSettings {
-                networks: document.network_settings.networks,
-            },
+            network_settings: NetworkSettings { networks: document.network_settings.networks },
             mounts: document.mounts,
             id: container.id,
             image: container.image,

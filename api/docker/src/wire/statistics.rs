@@ -14,9 +14,7 @@ const NANOS: u64 = 1_000_000_000;
 /// Start of this machine, in nanoseconds since 1970.
 static BOOTED: LazyLock<u64> = LazyLock::new(|| {
     let uptime = u64::try_from(rustix::system::sysinfo().uptime).unwrap_or_default();
-    Timestamp::now()
-        .0
-        .saturating_sub(uptime.saturating_mul(NANOS))
+    Timestamp::now().0.saturating_sub(uptime.saturating_mul(NANOS))
 });
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -101,11 +99,7 @@ struct Cache {
 impl Statistics {
     /// Those of a container that does not run, and the predecessor of the first measurement.
     pub(crate) fn of_stopped(id: String, name: String) -> Self {
-        Self {
-            name,
-            id,
-            ..Self::default()
-        }
+        Self { name, id, ..Self::default() }
     }
 
     /// The statistics that follow these.
@@ -116,9 +110,7 @@ impl Statistics {
         Self {
             read: Timestamp(new.time),
             preread: self.read,
-            pids_stats: Pids {
-                current: new.processes,
-            },
+            pids_stats: Pids { current: new.processes },
             blkio_stats: BlockIo {
                 io_service_bytes_recursive: json!([
                     {"major": 0, "minor": 0, "op": "read", "value": new.read_bytes},
@@ -186,11 +178,8 @@ mod tests {
             ..ContainerStatistics::default()
         };
         let first = Statistics::default().next(&measured(0, NANOS));
-        let Statistics {
-            cpu_stats: new,
-            precpu_stats: old,
-            ..
-        } = first.next(&measured(2, 4 * NANOS));
+        let Statistics { cpu_stats: new, precpu_stats: old, .. } =
+            first.next(&measured(2, 4 * NANOS));
         let used = new.cpu_usage.total_usage - old.cpu_usage.total_usage;
         let offered = new.system_cpu_usage - old.system_cpu_usage;
         assert_eq!(used * new.online_cpus * 100 / offered, 150);

@@ -37,10 +37,7 @@ pub(crate) fn with_usage(summary: VolumeSummary, size_bytes: Option<u64>) -> Vol
 pub(crate) fn requested(create: Create) -> NewVolume {
     NewVolume {
         name: create.name,
-        driver: DriverConfig {
-            name: create.driver,
-            options: create.driver_opts,
-        },
+        driver: DriverConfig { name: create.driver, options: create.driver_opts },
         labels: create.labels,
     }
 }

@@ -79,23 +79,14 @@ impl NewContainer {
 
     /// Converts the request. The caller validates health check and resources.
     pub fn into_spec(mut self) -> Result<LocalSpec, Error> {
-        let exposed = each(
-            "ExposedPorts",
-            self.exposed_ports.keys(),
-            syntax::port::exposed,
-        )?;
+        let exposed = each("ExposedPorts", self.exposed_ports.keys(), syntax::port::exposed)?;
         let (network_mode, networks) = self.networks();
         let host = &self.host_config;
         host.check()?;
         let endpoints = self.networking_config.endpoints_config.values();
-        let links = endpoints
-            .flat_map(|settings| &settings.links)
-            .chain(&host.links);
+        let links = endpoints.flat_map(|settings| &settings.links).chain(&host.links);
         let links: BTreeSet<String> = links.map(|link| plain_link(link)).collect();
-        let mut task = TaskSpec {
-            log_driver: host.log_driver()?,
-            ..TaskSpec::default()
-        };
+        let mut task = TaskSpec { log_driver: host.log_driver()?, ..TaskSpec::default() };
         host.apply_resources(&mut task.resources)?;
         let mut spec = LocalSpec {
             task: Arc::default(),
@@ -133,9 +124,7 @@ impl NewContainer {
         host.publish(&mut spec)?;
         if !self.domainname.is_empty() {
             let sysctls = &mut self.host_config.sysctls;
-            sysctls
-                .entry(DOMAIN_NAME.to_owned())
-                .or_insert_with(|| self.domainname.clone());
+            sysctls.entry(DOMAIN_NAME.to_owned()).or_insert_with(|| self.domainname.clone());
         }
         task.container = self.into_container()?;
         spec.task = Arc::new(task);
@@ -148,9 +137,8 @@ impl NewContainer {
         }
         let (mounts, host) = (self.mounts()?, self.host_config);
         let (privileges, devices) = (host.privileges()?, host.all_devices()?);
-        let grace = self
-            .stop_timeout
-            .map(|seconds| syntax::duration::grace_period(&seconds.to_string()));
+        let grace =
+            self.stop_timeout.map(|seconds| syntax::duration::grace_period(&seconds.to_string()));
         let container = ContainerSpec {
             image: self.image.into(),
             labels: self.labels,
@@ -180,27 +168,15 @@ impl NewContainer {
                 search: host.dns_search,
                 options: host.dns_options,
             },
-            hosts: each(
-                "HostConfig.ExtraHosts",
-                &host.extra_hosts,
-                syntax::host::host,
-            )?,
+            hosts: each("HostConfig.ExtraHosts", &host.extra_hosts, syntax::host::host)?,
             init: host.init.unwrap_or_default(),
             tty: self.tty,
             open_stdin: self.open_stdin,
-            sysctls: host
-                .sysctls
-                .into_iter()
-                .map(|(name, value)| (name.into(), value))
-                .collect(),
+            sysctls: host.sysctls.into_iter().map(|(name, value)| (name.into(), value)).collect(),
             oom_score_adj: host.oom_score_adj,
             shm_size_bytes: host.shm_size,
             devices,
-            device_cgroup_rules: host
-                .device_cgroup_rules
-                .into_iter()
-                .map(Into::into)
-                .collect(),
+            device_cgroup_rules: host.device_cgroup_rules.into_iter().map(Into::into).collect(),
             // Only services have these.
             stop_delay: None,
             secrets: vec![],
@@ -216,20 +192,13 @@ impl NewContainer {
         let mut mounts = self.host_config.all_mounts()?;
         for target in self.volumes.keys() {
             // Some clients name the targets of their other mounts here too.
-            if mounts
-                .iter()
-                .all(|mount| clean_path(&mount.target) != clean_path(target))
-            {
+            if mounts.iter().all(|mount| clean_path(&mount.target) != clean_path(target)) {
                 let mut mount = Mount {
                     kind: MountKind::Volume,
                     target: clean_path(target).into(),
                     ..Mount::default()
                 };
-                mount
-                    .volume
-                    .driver_config
-                    .name
-                    .clone_from(&self.host_config.volume_driver);
+                mount.volume.driver_config.name.clone_from(&self.host_config.volume_driver);
                 mounts.push(mount);
             }
         }
@@ -242,24 +211,14 @@ impl NewContainer {
             "" | "default" => NetworkMode::Bridge,
             network => NetworkMode::new(network),
         };
-        let given = if self.network_disabled {
-            "none"
-        } else {
-            &self.host_config.network_mode
-        };
+        let given = if self.network_disabled { "none" } else { &self.host_config.network_mode };
         let mode = named(given);
-        let primary = NetworkEndpoint {
-            network: mode.to_string(),
-            ..NetworkEndpoint::default()
-        };
+        let primary = NetworkEndpoint { network: mode.to_string(), ..NetworkEndpoint::default() };
         let mut networks = vec![];
         for (network, settings) in &self.networking_config.endpoints_config {
             networks.push(settings.clone().into_endpoint(named(network).to_string()));
         }
-        match networks
-            .iter()
-            .position(|endpoint| endpoint.network == primary.network)
-        {
+        match networks.iter().position(|endpoint| endpoint.network == primary.network) {
             Some(at) => networks[..=at].rotate_right(1),
             None if mode.is_exclusive() || networks.is_empty() => {
                 networks.insert(0, primary.clone())
@@ -281,10 +240,7 @@ impl NewContainer {
     /// The settings in a request to commit a container, as instructions of a Dockerfile.
     pub fn into_instructions(self) -> Vec<String> {
         let quoted = |text: &str| {
-            let escaped = text
-                .replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('$', "\\$");
+            let escaped = text.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
             format!("\"{escaped}\"")
         };
         let mut lines = vec![];
@@ -297,21 +253,10 @@ impl NewContainer {
         lines.extend(
             labels.map(|(name, value)| format!("LABEL {}={}", quoted(name), quoted(value))),
         );
-        lines.extend(
-            self.exposed_ports
-                .keys()
-                .map(|port| format!("EXPOSE {port}")),
-        );
-        lines.extend(
-            self.volumes
-                .keys()
-                .map(|path| format!("VOLUME {}", json!([path]))),
-        );
-        let texts = [
-            ("USER", self.user),
-            ("WORKDIR", self.working_dir),
-            ("STOPSIGNAL", self.stop_signal),
-        ];
+        lines.extend(self.exposed_ports.keys().map(|port| format!("EXPOSE {port}")));
+        lines.extend(self.volumes.keys().map(|path| format!("VOLUME {}", json!([path]))));
+        let texts =
+            [("USER", self.user), ("WORKDIR", self.working_dir), ("STOPSIGNAL", self.stop_signal)];
         let texts = texts.into_iter().filter(|(_, value)| !value.is_empty());
         lines.extend(texts.map(|(name, value)| format!("{name} {value}")));
         lines

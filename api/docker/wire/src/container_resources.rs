@@ -20,14 +20,12 @@ fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
 impl HostConfig {
     /// The restart policy, if the request has one.
     pub fn restart(&self) -> Result<Option<RestartPolicy>, Error> {
-        let text = match (
-            self.restart_policy.name.as_str(),
-            self.restart_policy.maximum_retry_count,
-        ) {
-            ("", _) => return Ok(None),
-            (name, 0) => name.to_owned(),
-            (name, count) => format!("{name}:{count}"),
-        };
+        let text =
+            match (self.restart_policy.name.as_str(), self.restart_policy.maximum_retry_count) {
+                ("", _) => return Ok(None),
+                (name, 0) => name.to_owned(),
+                (name, count) => format!("{name}:{count}"),
+            };
         let policy = syntax::restart::restart_policy(&text).map(Some);
         policy.map_err(|problem| {
             Error::invalid(format!("invalid restart policy '{text}': {problem}"))
@@ -56,20 +54,13 @@ impl HostConfig {
         ] {
             let all = &mut stored.block_io.limits;
             all.retain(|limit| limits.is_empty() || limit.kind != kind);
-            all.extend(
-                limits
-                    .iter()
-                    .cloned()
-                    .map(|DeviceLimit { path, rate, weight }| BlockIoLimit {
-                        path,
-                        kind,
-                        rate: if kind == BlockIoKind::Weight {
-                            weight.into()
-                        } else {
-                            rate
-                        },
-                    }),
-            );
+            all.extend(limits.iter().cloned().map(|DeviceLimit { path, rate, weight }| {
+                BlockIoLimit {
+                    path,
+                    kind,
+                    rate: if kind == BlockIoKind::Weight { weight.into() } else { rate },
+                }
+            }));
         }
         Ok(())
     }
@@ -119,21 +110,11 @@ impl HostConfig {
     /// Shows the resources of a container.
     pub(crate) fn add_resources(&mut self, resources: &ResourceRequirements) {
         let ResourceRequirements {
-            limits:
-                Limits {
-                    nano_cpus,
-                    memory_bytes,
-                    pids,
-                },
+            limits: Limits { nano_cpus, memory_bytes, pids },
             reservations,
             swap_bytes,
             memory_swappiness,
-            cpu:
-                CpuOptions {
-                    shares,
-                    cpuset_cpus,
-                    cpuset_mems,
-                },
+            cpu: CpuOptions { shares, cpuset_cpus, cpuset_mems },
             block_io: BlockIo { weight, limits },
         } = resources;
         self.nano_cpus = *nano_cpus;
@@ -150,11 +131,7 @@ impl HostConfig {
         self.cpuset_mems.clone_from(cpuset_mems);
         self.blkio_weight = *weight;
         for BlockIoLimit { path, kind, rate } in limits.iter().cloned() {
-            let mut limit = DeviceLimit {
-                path,
-                rate,
-                weight: 0,
-            };
+            let mut limit = DeviceLimit { path, rate, weight: 0 };
             let list = match kind {
                 BlockIoKind::Weight => {
                     (limit.rate, limit.weight) = (0, u16::try_from(rate).unwrap_or(u16::MAX));
@@ -199,10 +176,7 @@ impl HostConfig {
             return Err(Error::invalid("Minimum memory limit allowed is 6MB"));
         }
         set(&mut stored.limits.memory_bytes, self.memory);
-        set(
-            &mut stored.reservations.memory_bytes,
-            self.memory_reservation,
-        );
+        set(&mut stored.reservations.memory_bytes, self.memory_reservation);
         let memory = i64::try_from(stored.limits.memory_bytes).unwrap_or(i64::MAX);
         match self.memory_swap {
             0 => {}
@@ -215,12 +189,8 @@ impl HostConfig {
             }
         }
         if let Some(swappiness) = self.memory_swappiness.filter(|percent| *percent != -1) {
-            let invalid = |_| {
-                Error::field(
-                    "MemorySwappiness",
-                    format!("{swappiness} is not from 0 to 100"),
-                )
-            };
+            let invalid =
+                |_| Error::field("MemorySwappiness", format!("{swappiness} is not from 0 to 100"));
             stored.memory_swappiness = Some(u8::try_from(swappiness).map_err(invalid)?);
         }
         Ok(())

@@ -54,10 +54,7 @@ pub(crate) struct ContainerSpec {
     stop_grace_period: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     mounts: Vec<Mount>,
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::flat"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::flat")]
     healthcheck: Option<Healthcheck>,
     /// An address and names.
     #[serde(skip_serializing_if = "is_default")]
@@ -135,14 +132,8 @@ impl ContainerSpec {
             return Err(Error::field("ContainerSpec.Isolation", problem));
         }
         let stored = std::mem::take(spec);
-        let secrets = self
-            .secrets
-            .into_iter()
-            .map(|one| one.resolve(&stored.secrets));
-        let configs = self
-            .configs
-            .into_iter()
-            .map(|one| one.resolve(&stored.configs));
+        let secrets = self.secrets.into_iter().map(|one| one.resolve(&stored.secrets));
+        let configs = self.configs.into_iter().map(|one| one.resolve(&stored.configs));
         let mounts = self.mounts.into_iter().enumerate();
         let mounts = mounts.map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
         let grace = self.stop_grace_period.map(Duration::from_nanos);
@@ -181,9 +172,7 @@ impl ContainerSpec {
             init: self.init.unwrap_or_default(),
             tty: self.tty,
             open_stdin: self.open_stdin,
-            sysctls: (self.sysctls.into_iter())
-                .map(|(name, value)| (name.into(), value))
-                .collect(),
+            sysctls: (self.sysctls.into_iter()).map(|(name, value)| (name.into(), value)).collect(),
             oom_score_adj: self.oom_score_adj,
             // Docker's services lack these, so an update keeps them.
             stop_delay: stored.stop_delay,
@@ -221,10 +210,7 @@ impl Privileges {
         let profile = String::from_utf8(profile).map_err(|error| invalid(error.to_string()))?;
         Ok(StoredPrivileges {
             no_new_privileges: self.no_new_privileges,
-            seccomp: SeccompOptions {
-                mode: seccomp.mode,
-                profile,
-            },
+            seccomp: SeccompOptions { mode: seccomp.mode, profile },
             apparmor: self.apparmor.unwrap_or_default(),
             selinux: self.selinux.unwrap_or_default(),
             writable_cgroups: false,
@@ -278,10 +264,7 @@ impl Secret {
         let id = self.secret_id.parse();
         let id =
             id.map_err(|_| Error::NotFound(format!("secret not found: {}", self.secret_name)))?;
-        let before: Vec<_> = stored
-            .iter()
-            .filter(|before| before.secret_id == id)
-            .collect();
+        let before: Vec<_> = stored.iter().filter(|before| before.secret_id == id).collect();
         Ok(SecretReference {
             secret_id: id,
             secret_name: self.secret_name,
@@ -297,10 +280,7 @@ impl Config {
         let id = self.config_id.parse();
         let id =
             id.map_err(|_| Error::NotFound(format!("config not found: {}", self.config_name)))?;
-        let before: Vec<_> = stored
-            .iter()
-            .filter(|before| before.config_id == id)
-            .collect();
+        let before: Vec<_> = stored.iter().filter(|before| before.config_id == id).collect();
         Ok(ConfigReference {
             config_id: id,
             config_name: self.config_name,
@@ -367,9 +347,7 @@ impl From<&StoredSpec> for ContainerSpec {
             device_cgroup_rules: _,
         } = spec.clone();
         let nanos = |period: Duration| u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
-        let sysctls = sysctls
-            .into_iter()
-            .map(|(name, value)| (name.to_string(), value));
+        let sysctls = sysctls.into_iter().map(|(name, value)| (name.to_string(), value));
         Self {
             image: image.to_string(),
             labels,

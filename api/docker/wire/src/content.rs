@@ -48,10 +48,9 @@ impl Object {
                 labels: spec.labels.clone(),
                 data: STANDARD.encode(data),
                 driver: spec.driver.clone(),
-                templating: spec.templated.then(|| Driver {
-                    name: TEMPLATING.to_owned(),
-                    ..Driver::default()
-                }),
+                templating: spec
+                    .templated
+                    .then(|| Driver { name: TEMPLATING.to_owned(), ..Driver::default() }),
             },
         }
     }

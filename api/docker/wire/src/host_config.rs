@@ -95,10 +95,7 @@ pub struct HostConfig {
     #[serde(serialize_with = "null_if_empty")]
     pub ulimits: Vec<Ulimit>,
     /// In answers, those that `binds` cannot express.
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "mount::with_stored_fields"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "mount::with_stored_fields")]
     pub(crate) mounts: Vec<Mount>,
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,

@@ -42,10 +42,7 @@ impl std::error::Error for Mismatch {}
 
 impl serde::de::Error for Mismatch {
     fn custom<T: fmt::Display>(problem: T) -> Self {
-        Self {
-            path: vec![],
-            problem: problem.to_string(),
-        }
+        Self { path: vec![], problem: problem.to_string() }
     }
 }
 
@@ -78,10 +75,9 @@ impl<'de> Deserializer<'de> for GoValue {
                 (None, None) => visitor.visit_f64(number.as_f64().unwrap_or_default()),
             },
             Value::String(text) => visitor.visit_string(text),
-            Value::Array(values) => visitor.visit_seq(Elements {
-                values: values.into_iter(),
-                index: 0,
-            }),
+            Value::Array(values) => {
+                visitor.visit_seq(Elements { values: values.into_iter(), index: 0 })
+            }
             Value::Object(entries) => visitor.visit_map(Entries::new(entries, &[])),
         }
     }
@@ -184,9 +180,7 @@ impl<'de> SeqAccess<'de> for Elements {
         let index = self.index;
         self.index += 1;
         let element = seed.deserialize(GoValue(value));
-        element
-            .map(Some)
-            .map_err(|error| error.within(format!("[{index}]")))
+        element.map(Some).map_err(|error| error.within(format!("[{index}]")))
     }
 }
 
@@ -199,11 +193,7 @@ struct Entries {
 
 impl Entries {
     fn new(entries: Map<String, Value>, fields: &'static [&'static str]) -> Self {
-        Self {
-            entries: entries.into_iter(),
-            fields,
-            current: None,
-        }
+        Self { entries: entries.into_iter(), fields, current: None }
     }
 
     /// The name of a field in the struct.
@@ -224,9 +214,7 @@ impl<'de> MapAccess<'de> for Entries {
         let is_struct = !self.fields.is_empty();
         // Both mean the default of a field, also of an enum.
         let is_unset = |value: &Value| value.is_null() || value.as_str() == Some("");
-        let next = self
-            .entries
-            .find(|(_, value)| !is_struct || !is_unset(value));
+        let next = self.entries.find(|(_, value)| !is_struct || !is_unset(value));
         let Some((key, value)) = next else {
             return Ok(None);
         };
@@ -337,10 +325,7 @@ mod tests {
     fn errors_name_the_field() {
         for (value, words) in [
             (json!({"Name": 1}), "Name: invalid type: integer `1`"),
-            (
-                json!({"inner": {"command": ["a", 2]}}),
-                "Inner.Command.[1]: ",
-            ),
+            (json!({"inner": {"command": ["a", 2]}}), "Inner.Command.[1]: "),
             (json!({"Labels": ["a"]}), "Labels: invalid type: sequence"),
             (json!({"Mode": "never"}), "Mode: unknown variant `never`"),
             (json!([1]), "invalid type"),

@@ -64,11 +64,7 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 /// A time, also one that is not set.
 pub fn time<S: Serializer>(at: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
-    if at.is_set() {
-        serializer.collect_str(at)
-    } else {
-        serializer.serialize_str(NEVER)
-    }
+    if at.is_set() { serializer.collect_str(at) } else { serializer.serialize_str(NEVER) }
 }
 
 /// The reverse of [`time`].
@@ -84,11 +80,7 @@ pub fn null_if_empty<T: Serialize, S: Serializer>(
     list: &[T],
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    if list.is_empty() {
-        serializer.serialize_none()
-    } else {
-        serializer.collect_seq(list)
-    }
+    if list.is_empty() { serializer.serialize_none() } else { serializer.collect_seq(list) }
 }
 
 /// `None` for a value without settings.

@@ -25,10 +25,7 @@ pub(crate) struct Mount {
     consistency: String,
     #[serde(skip_serializing_if = "is_default")]
     bind_options: Option<BindOptions>,
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::volume_options"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::volume_options")]
     volume_options: Option<VolumeOptions>,
     #[serde(skip_serializing_if = "is_default")]
     image_options: Option<ImageOptions>,
@@ -127,11 +124,7 @@ impl From<&StoredMount> for Mount {
             relabel: mount.bind.relabel,
         };
         let further = mount.tmpfs_options.iter().map(String::as_str);
-        let options = mount
-            .tmpfs_exec
-            .then_some("exec")
-            .into_iter()
-            .chain(further);
+        let options = mount.tmpfs_exec.then_some("exec").into_iter().chain(further);
         let tmpfs = TmpfsOptions {
             size_bytes: mount.tmpfs_size_bytes,
             mode: mount.tmpfs_mode,

@@ -145,11 +145,8 @@ impl Network {
         };
         let mut options = spec.options.clone();
         if spec.driver == NetworkDriver::Overlay {
-            let ids: Vec<String> = network
-                .subnets
-                .iter()
-                .map(|subnet| subnet.vni.to_string())
-                .collect();
+            let ids: Vec<String> =
+                network.subnets.iter().map(|subnet| subnet.vni.to_string()).collect();
             options.insert(VXLAN_IDS.to_owned(), ids.join(","));
             if spec.encrypted {
                 options.entry(ENCRYPTED.to_owned()).or_default();
@@ -163,17 +160,11 @@ impl Network {
             driver: driver_name(spec.driver),
             ipv4: spec.ipv4,
             ipv6: spec.ipv6,
-            ipam: Ipam {
-                driver: "default".to_owned(),
-                options: None,
-                config: some(pools),
-            },
+            ipam: Ipam { driver: "default".to_owned(), options: None, config: some(pools) },
             internal: spec.internal,
             attachable: spec.attachable,
             ingress: spec.ingress,
-            config_from: ConfigFrom {
-                network: spec.config_from.clone().unwrap_or_default(),
-            },
+            config_from: ConfigFrom { network: spec.config_from.clone().unwrap_or_default() },
             config_only: spec.config_only,
             containers: BTreeMap::new(),
             options,
@@ -216,15 +207,9 @@ impl From<&AddressPool> for Pool {
         let aux = pool.aux.iter();
         Self {
             subnet: pool.subnet.to_string(),
-            range: pool
-                .range
-                .map_or_else(String::new, |range| range.to_string()),
-            gateway: pool
-                .gateway
-                .map_or_else(String::new, |gateway| gateway.to_string()),
-            auxiliary_addresses: aux
-                .map(|(name, ip)| (name.clone(), ip.to_string()))
-                .collect(),
+            range: pool.range.map_or_else(String::new, |range| range.to_string()),
+            gateway: pool.gateway.map_or_else(String::new, |gateway| gateway.to_string()),
+            auxiliary_addresses: aux.map(|(name, ip)| (name.clone(), ip.to_string())).collect(),
             ..Self::default()
         }
     }
@@ -247,12 +232,8 @@ impl TryFrom<Pool> for AddressPool {
         let aux = pool.auxiliary_addresses.into_iter();
         Ok(Self {
             subnet: subnet("subnet", &pool.subnet)?,
-            range: optional(&pool.range)
-                .map(|text| subnet("ip-range", &text))
-                .transpose()?,
-            gateway: optional(&pool.gateway)
-                .map(|text| address("gateway", &text))
-                .transpose()?,
+            range: optional(&pool.range).map(|text| subnet("ip-range", &text)).transpose()?,
+            gateway: optional(&pool.gateway).map(|text| address("gateway", &text)).transpose()?,
             aux: aux
                 .map(|(name, ip)| Ok((name, address("auxiliary address", &ip)?)))
                 .collect::<Result<_, Error>>()?,
@@ -298,17 +279,11 @@ impl NewNetwork {
             "" => driver.is_global() || self.ingress,
             "swarm" => true,
             "local" if driver.is_global() => {
-                return Err(Error::field(
-                    "Scope",
-                    "an overlay network belongs to the swarm",
-                ));
+                return Err(Error::field("Scope", "an overlay network belongs to the swarm"));
             }
             "local" => false,
             other => {
-                return Err(Error::field(
-                    "Scope",
-                    format!("{other:?} is not local or swarm"),
-                ));
+                return Err(Error::field("Scope", format!("{other:?} is not local or swarm")));
             }
         };
         let ipam = self.ipam.unwrap_or_default();
@@ -319,20 +294,14 @@ impl NewNetwork {
             )));
         }
         if ipam.options.is_some_and(|options| !options.is_empty()) {
-            return Err(Error::field(
-                "IPAM.Options",
-                "the driver default has no options",
-            ));
+            return Err(Error::field("IPAM.Options", "the driver default has no options"));
         }
         let mut options = self.options;
         let encrypted = options.contains_key(ENCRYPTED);
         // A value has no effect, but clients compare it with the answer.
         options.retain(|key, value| key != ENCRYPTED || !value.is_empty());
-        let pools = ipam
-            .config
-            .unwrap_or_default()
-            .into_iter()
-            .filter(|pool| *pool != Pool::default());
+        let pools =
+            ipam.config.unwrap_or_default().into_iter().filter(|pool| *pool != Pool::default());
         let config_from = self.config_from.map(|from| from.network);
         let spec = NetworkSpec {
             name: self.name,
@@ -403,10 +372,7 @@ struct AttachedIpam {
 impl From<&StoredNetwork> for AttachedNetwork {
     fn from(network: &StoredNetwork) -> Self {
         let wire = Network::new(network, false);
-        let driver = |options| DriverState {
-            name: wire.driver.to_owned(),
-            options,
-        };
+        let driver = |options| DriverState { name: wire.driver.to_owned(), options };
         let id: NetworkId = network.id;
         Self {
             id: id.to_string(),
@@ -423,10 +389,7 @@ impl From<&StoredNetwork> for AttachedNetwork {
             },
             driver_state: driver(wire.options.clone()),
             ipam: AttachedIpam {
-                driver: DriverState {
-                    name: "default".to_owned(),
-                    options: Labels::new(),
-                },
+                driver: DriverState { name: "default".to_owned(), options: Labels::new() },
                 configs: subnets(network),
             },
         }

@@ -12,10 +12,7 @@ use crate::swarm::TlsInfo;
 /// The parts of the daemon, by Docker's types of plugins.
 const PLUGINS: [(&str, &[&str]); 3] = [
     ("Log", &["journald", "json-file", "local", "none", "syslog"]),
-    (
-        "Network",
-        &["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
-    ),
+    ("Network", &["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
     ("Volume", &["local"]),
 ];
 
@@ -101,9 +98,8 @@ struct ManagerStatus {
 impl Node {
     pub fn new(node: &types::Node, leader: bool, is_reachable: bool, tls: TlsInfo) -> Self {
         let description = node.description.clone().unwrap_or_default();
-        let plugins = PLUGINS
-            .iter()
-            .flat_map(|(kind, names)| names.iter().map(|name| Plugin { kind, name }));
+        let plugins =
+            PLUGINS.iter().flat_map(|(kind, names)| names.iter().map(|name| Plugin { kind, name }));
         let status = &node.status;
         Self {
             id: node.id,
@@ -131,17 +127,11 @@ impl Node {
             status: Status {
                 state: status.state,
                 message: status.message.clone(),
-                addr: status
-                    .addr
-                    .map_or_else(String::new, |addr| addr.to_string()),
+                addr: status.addr.map_or_else(String::new, |addr| addr.to_string()),
             },
             manager_status: node.manager_status.as_ref().map(|manager| ManagerStatus {
                 leader,
-                reachability: if is_reachable {
-                    "reachable"
-                } else {
-                    "unreachable"
-                },
+                reachability: if is_reachable { "reachable" } else { "unreachable" },
                 addr: manager.addr.clone(),
             }),
         }

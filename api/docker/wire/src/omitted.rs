@@ -73,11 +73,7 @@ pub(crate) fn update_config<S: Serializer>(
         shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
     // Without them, an update would get the defaults.
-    omit_blank(
-        &mut shown,
-        "",
-        &["Parallelism", "Monitor", "MaxFailureRatio"],
-    );
+    omit_blank(&mut shown, "", &["Parallelism", "Monitor", "MaxFailureRatio"]);
     shown.serialize(serializer)
 }
 

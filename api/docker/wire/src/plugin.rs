@@ -139,10 +139,7 @@ impl Config {
     /// Why it is invalid or cannot be used, such as another kind of plugin.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let invalid = |error: &dyn ToString| {
-            format!(
-                "invalid configuration: {}",
-                escape::value(&error.to_string())
-            )
+            format!("invalid configuration: {}", escape::value(&error.to_string()))
         };
         let value = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
         let mut config: Self = crate::json::convert(value).map_err(|error| invalid(&error))?;
@@ -156,11 +153,7 @@ impl Config {
     }
 
     fn check_interface(&self) -> Result<(), String> {
-        let Interface {
-            protocol_scheme,
-            socket,
-            types,
-        } = &self.interface;
+        let Interface { protocol_scheme, socket, types } = &self.interface;
         if !types.iter().any(|kind| kind == VOLUME_DRIVER) {
             return Err(format!(
                 "Interface.Types is {types:?}, but only volume plugins ({VOLUME_DRIVER}) are \

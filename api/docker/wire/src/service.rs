@@ -20,20 +20,11 @@ pub struct ServiceSpec {
     labels: Labels,
     task_template: TaskSpec,
     mode: Mode,
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::update_config"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::update_config")]
     update_config: Option<UpdateConfig>,
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::update_config"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::update_config")]
     rollback_config: Option<UpdateConfig>,
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::endpoint"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::endpoint")]
     endpoint_spec: Option<EndpointSpec>,
     /// The place of `TaskTemplate.Networks` in old clients.
     #[serde(skip_serializing)]
@@ -132,10 +123,7 @@ impl Service {
 
     /// The service with the settings that its client has left out.
     pub fn with_defaults(service: &types::Service) -> Self {
-        Self {
-            spec: spelling::shown(&service.spec, true),
-            ..Self::new(service, None)
-        }
+        Self { spec: spelling::shown(&service.spec, true), ..Self::new(service, None) }
     }
 }
 
@@ -198,17 +186,12 @@ impl TryFrom<Mode> for ServiceMode {
     type Error = Error;
 
     fn try_from(mode: Mode) -> Result<Self, Error> {
-        let Mode {
-            replicated,
-            global,
-            replicated_job,
-            global_job,
-        } = mode;
+        let Mode { replicated, global, replicated_job, global_job } = mode;
         Ok(match (replicated, global, replicated_job, global_job) {
             (None, None, None, None) => Self::default(),
-            (Some(mode), None, None, None) => Self::Replicated {
-                replicas: mode.replicas.unwrap_or(1),
-            },
+            (Some(mode), None, None, None) => {
+                Self::Replicated { replicas: mode.replicas.unwrap_or(1) }
+            }
             (None, Some(_), None, None) => Self::Global {},
             (None, None, Some(mode), None) => {
                 let max_concurrent = mode.max_concurrent.unwrap_or(1);
@@ -228,15 +211,10 @@ impl From<ServiceMode> for Mode {
         let mut wire = Self::default();
         match mode {
             ServiceMode::Replicated { replicas } => {
-                wire.replicated = Some(Replicated {
-                    replicas: Some(replicas),
-                });
+                wire.replicated = Some(Replicated { replicas: Some(replicas) });
             }
             ServiceMode::Global {} => wire.global = Some(Empty {}),
-            ServiceMode::ReplicatedJob {
-                max_concurrent,
-                total_completions,
-            } => {
+            ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
                 wire.replicated_job = Some(ReplicatedJob {
                     max_concurrent: Some(max_concurrent),
                     total_completions: Some(total_completions),
@@ -263,10 +241,7 @@ mod tests {
 
     #[test]
     fn answers_are_accepted_as_updates() {
-        let mut stored = StoredSpec {
-            name: "web".to_owned(),
-            ..StoredSpec::default()
-        };
+        let mut stored = StoredSpec { name: "web".to_owned(), ..StoredSpec::default() };
         stored.endpoint.affinity = Affinity::SourceIp;
         let task = Arc::make_mut(&mut stored.task);
         task.container.image = "web:1".into();
@@ -304,20 +279,12 @@ mod tests {
         let two = json!({"Mode": {"Global": {}, "Replicated": {}}, "TaskTemplate": {"ContainerSpec": {}}});
         for (request, words) in [
             (two, "must specify only one service mode"),
-            (
-                json!({"TaskTemplate": {"Runtime": "plugin"}}),
-                "unsupported runtime",
-            ),
+            (json!({"TaskTemplate": {"Runtime": "plugin"}}), "unsupported runtime"),
         ] {
             let error = spec(request).unwrap().apply(&mut stored).unwrap_err();
             assert!(error.to_string().contains(words), "{error}");
         }
         let error = spec(json!({"TaskTemplate": {"ContainerSpec": {"Image": 5}}})).unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .contains("TaskTemplate.ContainerSpec.Image"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("TaskTemplate.ContainerSpec.Image"), "{error}");
     }
 }

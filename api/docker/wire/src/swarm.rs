@@ -89,11 +89,7 @@ impl SwarmSpec {
         let raft = self.raft;
         for (field, value, only) in [
             ("KeepOldSnapshots", raft.keep_old_snapshots.unwrap_or(0), 0),
-            (
-                "LogEntriesForSlowFollowers",
-                raft.log_entries_for_slow_followers,
-                500,
-            ),
+            ("LogEntriesForSlowFollowers", raft.log_entries_for_slow_followers, 500),
             ("ElectionTick", raft.election_tick, 10),
             ("HeartbeatTick", raft.heartbeat_tick, 1),
         ] {
@@ -141,18 +137,14 @@ impl From<&ClusterSpec> for SwarmSpec {
                 election_tick: 10,
                 heartbeat_tick: 1,
             },
-            dispatcher: Dispatcher {
-                heartbeat_period: nanos(spec.heartbeat_period),
-            },
+            dispatcher: Dispatcher { heartbeat_period: nanos(spec.heartbeat_period) },
             ca: CaConfig {
                 node_cert_expiry: nanos(spec.node_cert_expiry),
                 external_cas: spec.external_cas.clone(),
                 ..CaConfig::default()
             },
             task_defaults: TaskDefaults {},
-            encryption_config: Encryption {
-                auto_lock_managers: spec.autolock_managers,
-            },
+            encryption_config: Encryption { auto_lock_managers: spec.autolock_managers },
         }
     }
 }
@@ -180,9 +172,7 @@ impl TlsInfo {
         let Some(tls) = description.and_then(|description| description.tls.as_ref()) else {
             return Self::default();
         };
-        let root = roots
-            .into_iter()
-            .find(|(digest, _)| **digest == tls.trust_root_digest);
+        let root = roots.into_iter().find(|(digest, _)| **digest == tls.trust_root_digest);
         Self {
             trust_root: root.map_or_else(String::new, |(_, pem)| pem.clone()),
             cert_issuer_subject: tls.cert_issuer_subject.clone(),
@@ -242,16 +232,13 @@ impl Init {
             0 => SUBNET_SIZE_DEFAULT,
             size => size,
         };
-        let pools = self
-            .default_addr_pool
-            .iter()
-            .map(|text| match text.parse() {
-                Ok(base) => Ok(SubnetPool { base, size }),
-                Err(_) => {
-                    let problem = format!("invalid subnet {text}: invalid CIDR block notation");
-                    Err(Error::field("DefaultAddrPool", problem))
-                }
-            });
+        let pools = self.default_addr_pool.iter().map(|text| match text.parse() {
+            Ok(base) => Ok(SubnetPool { base, size }),
+            Err(_) => {
+                let problem = format!("invalid subnet {text}: invalid CIDR block notation");
+                Err(Error::field("DefaultAddrPool", problem))
+            }
+        });
         let network = ClusterNetworkSpec::default();
         spec.network = ClusterNetworkSpec {
             pools: pools.collect::<Result<_, _>>()?,

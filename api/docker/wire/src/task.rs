@@ -36,10 +36,7 @@ pub struct Task {
     desired_state: TaskState,
     #[serde(skip_serializing_if = "is_default")]
     networks_attachments: Vec<Attachment>,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "crate::omitted::flat"
-    )]
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "crate::omitted::flat")]
     job_iteration: Option<JobIteration>,
     /// Always `null`: there are no cluster volumes.
     volumes: Option<Vec<()>>,
@@ -91,11 +88,7 @@ impl Task {
         let attachments = task.attachments.iter().filter_map(|attachment| {
             Some(Attachment {
                 network: Arc::clone(networks.get(&attachment.network)?),
-                addresses: attachment
-                    .addresses
-                    .iter()
-                    .map(ToString::to_string)
-                    .collect(),
+                addresses: attachment.addresses.iter().map(ToString::to_string).collect(),
             })
         });
         let mut spec = TaskSpec::from(&*task.spec);
@@ -107,9 +100,7 @@ impl Task {
             spec,
             service_id: task.service_id,
             // Docker counts the slots of a job from 0, and its CLI waits for each of them.
-            slot: task
-                .slot
-                .saturating_sub(u64::from(task.job_iteration.is_some())),
+            slot: task.slot.saturating_sub(u64::from(task.job_iteration.is_some())),
             node_id: task.node_id,
             status: TaskStatus {
                 timestamp: status.timestamp,
@@ -121,9 +112,7 @@ impl Task {
                     pid: container.pid,
                     exit_code: container.exit_code.unwrap_or_default(),
                 }),
-                port_status: PortStatus {
-                    ports: ports.cloned().collect(),
-                },
+                port_status: PortStatus { ports: ports.cloned().collect() },
             },
             desired_state: if task.is_meant_to_complete() {
                 TaskState::Complete

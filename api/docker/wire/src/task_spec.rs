@@ -20,10 +20,7 @@ const RUNTIME: &str = "container";
 pub struct TaskSpec {
     #[serde(skip_serializing_if = "is_default")]
     container_spec: Option<ContainerSpec>,
-    #[serde(
-        skip_serializing_if = "is_default",
-        serialize_with = "crate::omitted::resources"
-    )]
+    #[serde(skip_serializing_if = "is_default", serialize_with = "crate::omitted::resources")]
     resources: Option<ResourceRequirements>,
     #[serde(skip_serializing_if = "is_default")]
     restart_policy: Option<RestartPolicy>,
@@ -87,9 +84,7 @@ impl TaskSpec {
         };
         let spec = Arc::make_mut(spec);
         let mut container = spec.container.clone();
-        self.container_spec
-            .ok_or_else(missing)?
-            .apply(&mut container)?;
+        self.container_spec.ok_or_else(missing)?.apply(&mut container)?;
         *spec = StoredSpec {
             container,
             resources: updated(self.resources.unwrap_or_default(), spec.resources.clone()),
@@ -114,10 +109,7 @@ fn updated(mut new: ResourceRequirements, stored: ResourceRequirements) -> Resou
         block_io,
     } = stored;
     // The limit of the swap ends with that of the memory.
-    keep(
-        &mut new.swap_bytes,
-        swap_bytes.filter(|_| new.limits.memory_bytes > 0),
-    );
+    keep(&mut new.swap_bytes, swap_bytes.filter(|_| new.limits.memory_bytes > 0));
     keep(&mut new.memory_swappiness, memory_swappiness);
     keep(&mut new.cpu, cpu);
     keep(&mut new.block_io, block_io);
@@ -154,17 +146,12 @@ impl From<Placement> for StoredPlacement {
 
 impl From<&StoredPlacement> for Placement {
     fn from(placement: &StoredPlacement) -> Self {
-        let preferences = placement.preferences.iter().map(|label| Preference {
-            spread: Spread {
-                spread_descriptor: label.to_string(),
-            },
-        });
+        let preferences = placement
+            .preferences
+            .iter()
+            .map(|label| Preference { spread: Spread { spread_descriptor: label.to_string() } });
         Self {
-            constraints: placement
-                .constraints
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
+            constraints: placement.constraints.iter().map(ToString::to_string).collect(),
             preferences: preferences.collect(),
             max_replicas: placement.max_replicas,
             platforms: placement.platforms.clone(),

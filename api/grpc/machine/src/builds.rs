@@ -42,11 +42,7 @@ pub struct BuildsService {
 impl BuildsService {
     #[must_use]
     pub fn new(api: MachineApi) -> Self {
-        Self {
-            api,
-            shells: Shells::default(),
-            builds: TaskTracker::new(),
-        }
+        Self { api, shells: Shells::default(), builds: TaskTracker::new() }
     }
 
     fn builder(&self) -> Result<Builder, Status> {
@@ -79,42 +75,33 @@ impl Builds for BuildsService {
         let delivery = Delivery::new(builder, self.api.images.clone(), &start);
         let delivery = delivery.map_err(Status::invalid_argument)?;
         let shells = self.shells.clone();
-        Ok(Response::new(respond(
-            &self.builds,
-            |responses| async move {
-                let client = RemoteClient::new(responses, &start, shells);
-                let built = tokio::select! {
-                    built = Box::pin(delivery.run(&client)) => built,
-                    reason = client.receive(requests) => Err(Error::Client(reason)),
-                };
-                let response = Some(match built {
-                    Ok(built) => Event::Built(convert::built(&built)),
-                    Err(error) => Event::Failure(convert::failure(&error)),
-                });
-                Ok(Some(wire::BuildResponse { response }))
-            },
-        )))
+        Ok(Response::new(respond(&self.builds, |responses| async move {
+            let client = RemoteClient::new(responses, &start, shells);
+            let built = tokio::select! {
+                built = Box::pin(delivery.run(&client)) => built,
+                reason = client.receive(requests) => Err(Error::Client(reason)),
+            };
+            let response = Some(match built {
+                Ok(built) => Event::Built(convert::built(&built)),
+                Err(error) => Event::Failure(convert::failure(&error)),
+            });
+            Ok(Some(wire::BuildResponse { response }))
+        })))
     }
 
     async fn shell(
         &self,
         request: Request<Streaming<ExecRequest>>,
     ) -> Result<Response<Self::ShellStream>, Status> {
-        let key = request
-            .metadata()
-            .get(SHELL_KEY)
-            .and_then(|it| it.to_str().ok());
+        let key = request.metadata().get(SHELL_KEY).and_then(|it| it.to_str().ok());
         let shell = key.and_then(|key| self.shells.take(key));
         let (process, used) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
-        Ok(Response::new(respond(
-            &self.builds,
-            |responses| async move {
-                let code = ExitCode::default();
-                let result = exec::connect(process, request.into_inner(), &responses, &code).await;
-                drop(used);
-                Ok(Some(exec::response(ShellEvent::Result(result?))))
-            },
-        )))
+        Ok(Response::new(respond(&self.builds, |responses| async move {
+            let code = ExitCode::default();
+            let result = exec::connect(process, request.into_inner(), &responses, &code).await;
+            drop(used);
+            Ok(Some(exec::response(ShellEvent::Result(result?))))
+        })))
     }
 
     async fn read_step(
@@ -123,16 +110,12 @@ impl Builds for BuildsService {
     ) -> Result<Response<Self::ReadStepStream>, Status> {
         let (builder, key) = (self.builder()?, request.get_ref().key.parse());
         let key = key.map_err(|_| Status::invalid_argument("the key is not a digest"))?;
-        Ok(Response::new(respond(
-            &self.builds,
-            |responses| async move {
-                let message = |data| wire::ReadStepResponse { data };
-                let sent =
-                    send_written(responses, message, move |out| builder.write_step(key, out));
-                sent.await.map_err(|error| internal(&error))?;
-                Ok(None)
-            },
-        )))
+        Ok(Response::new(respond(&self.builds, |responses| async move {
+            let message = |data| wire::ReadStepResponse { data };
+            let sent = send_written(responses, message, move |out| builder.write_step(key, out));
+            sent.await.map_err(|error| internal(&error))?;
+            Ok(None)
+        })))
     }
 
     async fn get_usage(
@@ -175,8 +158,7 @@ async fn send_written<T: Send + 'static>(
         let send = |data| responses.blocking_send(Ok(message(data))).is_ok();
         let mut out = BufWriter::with_capacity(CHUNK_BYTES, Messages(send));
         write(&mut out)?;
-        out.flush()
-            .map_err(|error| Error::Client(error.to_string()))
+        out.flush().map_err(|error| Error::Client(error.to_string()))
     });
     sending.await
 }

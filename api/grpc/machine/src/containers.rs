@@ -31,10 +31,7 @@ pub struct ContainersService {
 impl ContainersService {
     #[must_use]
     pub fn new(api: Containers) -> Self {
-        Self {
-            streams: Streams::new(api.clone()),
-            api,
-        }
+        Self { streams: Streams::new(api.clone()), api }
     }
 }
 
@@ -42,11 +39,8 @@ impl ContainersService {
 pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
     let key = request.metadata().get(CONTAINER_KEY);
     let key = key.and_then(|key| key.to_str().ok());
-    let missing = || {
-        Status::invalid_argument(format!(
-            "the header {CONTAINER_KEY} must select a container"
-        ))
-    };
+    let missing =
+        || Status::invalid_argument(format!("the header {CONTAINER_KEY} must select a container"));
     key.map(str::to_owned).ok_or_else(missing)
 }
 
@@ -74,10 +68,7 @@ impl Rpc for ContainersService {
         request: Request<Streaming<wire::ExecRequest>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
         let (key, exit_code) = (key(&request)?, ExitCode::of(&request));
-        let responses = self
-            .streams
-            .attach_client(&key, request.into_inner(), exit_code)
-            .await;
+        let responses = self.streams.attach_client(&key, request.into_inner(), exit_code).await;
         responses.map(Response::new)
     }
 
@@ -86,10 +77,7 @@ impl Rpc for ContainersService {
         request: Request<Streaming<wire::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
         let key = key(&request)?;
-        let responses = self
-            .streams
-            .connect_to_port(&key, request.into_inner())
-            .await;
+        let responses = self.streams.connect_to_port(&key, request.into_inner()).await;
         responses.map(Response::new)
     }
 
@@ -98,10 +86,7 @@ impl Rpc for ContainersService {
         request: Request<wire::GetFileRequest>,
     ) -> Result<Response<wire::GetFileResponse>, Status> {
         let key = key(&request)?;
-        let file = self
-            .streams
-            .describe_file(&key, request.into_inner().path)
-            .await;
+        let file = self.streams.describe_file(&key, request.into_inner().path).await;
         file.map(Response::new)
     }
 
@@ -145,23 +130,20 @@ impl Rpc for ContainersService {
         };
         let first = self.api.measure_first(&query).await.map_err(status::of)?;
         let api = self.api.clone();
-        Ok(Response::new(respond(
-            &self.streams.connections,
-            |responses| async move {
-                if query.interval.is_zero() {
-                    return Ok(Some(statistics(first, api.routed_requests(&query).await)));
-                }
-                let mut ticks = interval(query.period());
-                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-                loop {
-                    ticks.tick().await;
-                    let latest = api.measure(&query).await.map_err(status::of)?;
-                    let latest = statistics(latest, api.routed_requests(&query).await);
-                    // Without a client, this task ends.
-                    drop(responses.send(Ok(latest)).await);
-                }
-            },
-        )))
+        Ok(Response::new(respond(&self.streams.connections, |responses| async move {
+            if query.interval.is_zero() {
+                return Ok(Some(statistics(first, api.routed_requests(&query).await)));
+            }
+            let mut ticks = interval(query.period());
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                let latest = api.measure(&query).await.map_err(status::of)?;
+                let latest = statistics(latest, api.routed_requests(&query).await);
+                // Without a client, this task ends.
+                drop(responses.send(Ok(latest)).await);
+            }
+        })))
     }
 
     async fn list_processes(
@@ -169,15 +151,9 @@ impl Rpc for ContainersService {
         request: Request<wire::ListProcessesRequest>,
     ) -> Result<Response<wire::ListProcessesResponse>, Status> {
         let key = key(&request)?;
-        let list = self
-            .api
-            .processes(&key, &request.get_ref().ps_args)
-            .await
-            .map_err(status::of)?;
-        let processes = list
-            .processes
-            .into_iter()
-            .map(|values| wire::Process { values });
+        let list =
+            self.api.processes(&key, &request.get_ref().ps_args).await.map_err(status::of)?;
+        let processes = list.processes.into_iter().map(|values| wire::Process { values });
         Ok(Response::new(wire::ListProcessesResponse {
             titles: list.titles,
             processes: processes.collect(),
@@ -189,11 +165,7 @@ impl Rpc for ContainersService {
         request: Request<wire::InspectRequest>,
     ) -> Result<Response<wire::InspectResponse>, Status> {
         let with_size = request.get_ref().with_size;
-        let document = self
-            .api
-            .describe(&key(&request)?, with_size)
-            .await
-            .map_err(status::of)?;
+        let document = self.api.describe(&key(&request)?, with_size).await.map_err(status::of)?;
         let json = document.to_json().to_string();
         Ok(Response::new(wire::InspectResponse { json }))
     }
@@ -204,11 +176,7 @@ impl Rpc for ContainersService {
     ) -> Result<Response<Self::ReadLogsStream>, Status> {
         let key = key(&request)?;
         let options = request.into_inner().options.unwrap_or_default();
-        let batches = self
-            .api
-            .logs(&key, options.into())
-            .await
-            .map_err(status::of)?;
+        let batches = self.api.logs(&key, options.into()).await.map_err(status::of)?;
         let batches = batches.map_ok(|lines| wire::ReadLogsResponse {
             lines: lines.into_iter().map(log_line).collect(),
         });
@@ -226,10 +194,7 @@ impl Rpc for ContainersService {
             wire::WaitCondition::Removed => WaitCondition::Removed,
         };
         let exit = self.api.wait(&key, condition).await.map_err(status::of)?;
-        Ok(Response::new(wire::WaitResponse {
-            exit_code: exit.code,
-            error: exit.error,
-        }))
+        Ok(Response::new(wire::WaitResponse { exit_code: exit.code, error: exit.error }))
     }
 
     async fn stop(
@@ -274,34 +239,32 @@ fn statistics(
     containers: Vec<Usage>,
     requests: BTreeMap<types::ServiceId, (u64, u64)>,
 ) -> wire::WatchStatisticsResponse {
-    let containers = containers
-        .into_iter()
-        .map(|usage| wire::ContainerStatistics {
-            id: usage.id,
-            name: usage.name,
-            time: usage.time.0,
-            cpu_nanos: usage.cpu_nanos,
-            nano_cpus: usage.nano_cpus,
-            memory_bytes: usage.memory_bytes,
-            memory_limit_bytes: usage.memory_limit_bytes,
-            received_bytes: usage.received_bytes,
-            sent_bytes: usage.sent_bytes,
-            read_bytes: usage.read_bytes,
-            written_bytes: usage.written_bytes,
-            processes: usage.processes,
-            cpu_user_nanos: usage.cpu_user_nanos,
-            cpu_kernel_nanos: usage.cpu_kernel_nanos,
-            periods: usage.periods,
-            throttled_periods: usage.throttled_periods,
-            throttled_nanos: usage.throttled_nanos,
-            machine_cpus: usage.machine_cpus,
-            received_packets: usage.received_packets,
-            received_errors: usage.received_errors,
-            received_dropped: usage.received_dropped,
-            sent_packets: usage.sent_packets,
-            sent_errors: usage.sent_errors,
-            sent_dropped: usage.sent_dropped,
-        });
+    let containers = containers.into_iter().map(|usage| wire::ContainerStatistics {
+        id: usage.id,
+        name: usage.name,
+        time: usage.time.0,
+        cpu_nanos: usage.cpu_nanos,
+        nano_cpus: usage.nano_cpus,
+        memory_bytes: usage.memory_bytes,
+        memory_limit_bytes: usage.memory_limit_bytes,
+        received_bytes: usage.received_bytes,
+        sent_bytes: usage.sent_bytes,
+        read_bytes: usage.read_bytes,
+        written_bytes: usage.written_bytes,
+        processes: usage.processes,
+        cpu_user_nanos: usage.cpu_user_nanos,
+        cpu_kernel_nanos: usage.cpu_kernel_nanos,
+        periods: usage.periods,
+        throttled_periods: usage.throttled_periods,
+        throttled_nanos: usage.throttled_nanos,
+        machine_cpus: usage.machine_cpus,
+        received_packets: usage.received_packets,
+        received_errors: usage.received_errors,
+        received_dropped: usage.received_dropped,
+        sent_packets: usage.sent_packets,
+        sent_errors: usage.sent_errors,
+        sent_dropped: usage.sent_dropped,
+    });
     wire::WatchStatisticsResponse {
         containers: containers.collect(),
         requests: requests

@@ -47,10 +47,7 @@ pub struct ImagesService {
 impl ImagesService {
     #[must_use]
     pub fn new(images: Images) -> Self {
-        Self {
-            images,
-            transfers: TaskTracker::new(),
-        }
+        Self { images, transfers: TaskTracker::new() }
     }
 }
 
@@ -111,15 +108,11 @@ impl Rpc for ImagesService {
                     let layer = layer.to_string();
                     let response = pull_response::Response::Layer(LayerProgress { layer, bytes });
                     // A slow client misses some progress.
-                    drop(responses.try_send(Ok(PullResponse {
-                        response: Some(response),
-                    })));
+                    drop(responses.try_send(Ok(PullResponse { response: Some(response) })));
                 }
             });
-            let pulled = images
-                .pull(&name, credentials.as_ref(), on_progress)
-                .await
-                .map_err(status::of)?;
+            let pulled =
+                images.pull(&name, credentials.as_ref(), on_progress).await.map_err(status::of)?;
             Ok(Some(PullResponse {
                 response: Some(pull_response::Response::Image(PulledImage {
                     id: pulled.id.to_string(),
@@ -148,9 +141,7 @@ impl Rpc for ImagesService {
                         digest: layer.digest.to_string(),
                         status: layer.status.to_owned(),
                     });
-                    let response = PushResponse {
-                        response: Some(layer),
-                    };
+                    let response = PushResponse { response: Some(layer) };
                     drop(responses.send(Ok(response)).await);
                 }
             };
@@ -170,9 +161,7 @@ impl Rpc for ImagesService {
         let request = request.into_inner();
         let new = NewSignature {
             name: reference(&request.name)?,
-            signature: request
-                .signature
-                .and_then(|signature| signature.try_into().ok()),
+            signature: request.signature.and_then(|signature| signature.try_into().ok()),
             key: public_key(&request.public_key)?,
             push: request.push,
         };
@@ -190,11 +179,8 @@ impl Rpc for ImagesService {
         let credentials = credentials_of(&request.credentials)?;
         let keys = request.public_keys.iter().map(|key| public_key(key));
         let keys: Vec<PublicKey> = keys.collect::<Result<_, _>>()?;
-        let verified = call(
-            self.images
-                .verify(name, &keys, request.remote, credentials.as_ref()),
-        )
-        .await?;
+        let verified =
+            call(self.images.verify(name, &keys, request.remote, credentials.as_ref())).await?;
         Ok(Response::new(VerifyImageResponse {
             digest: verified.digest.to_string(),
             key_id: verified.key.id(),
@@ -208,11 +194,7 @@ impl Rpc for ImagesService {
         let request = request.into_inner();
         let credentials = credentials_of(&request.credentials)?
             .ok_or_else(|| Status::invalid_argument("the request has no credentials"))?;
-        let checked = self
-            .images
-            .registry()
-            .login(&request.registry, &credentials)
-            .await;
+        let checked = self.images.registry().login(&request.registry, &credentials).await;
         let checked = checked.map_err(|error| Status::unknown(chain(&error)))?;
         Ok(Response::new(LoginResponse {
             credentials: serde_json::to_vec(&checked).expect("texts become JSON"),
@@ -226,11 +208,7 @@ impl Rpc for ImagesService {
         let request = request.into_inner();
         let name = reference(&request.repository)?;
         let credentials = credentials_of(&request.credentials)?;
-        let tags = self
-            .images
-            .registry()
-            .tags(&name, credentials.as_ref())
-            .await;
+        let tags = self.images.registry().tags(&name, credentials.as_ref()).await;
         let tags = tags.map_err(|error| Status::unknown(chain(&error)))?;
         Ok(Response::new(ListTagsResponse { tags }))
     }
@@ -255,10 +233,7 @@ impl Rpc for ImagesService {
         }
         Ok(transfer(&self.transfers, |chunks| {
             let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks));
-            self.images
-                .save(keys, writer)
-                .map_ok(|()| None)
-                .map_err(status::of)
+            self.images.save(keys, writer).map_ok(|()| None).map_err(status::of)
         }))
     }
 
@@ -274,9 +249,7 @@ impl Rpc for ImagesService {
             comment: entry.comment,
             size_bytes: entry.size_bytes,
         });
-        Ok(Response::new(GetHistoryResponse {
-            entries: entries.collect(),
-        }))
+        Ok(Response::new(GetHistoryResponse { entries: entries.collect() }))
     }
 
     async fn prune(
@@ -311,18 +284,12 @@ impl Rpc for ImagesService {
         };
         let (loaded, ()) = tokio::join!(unpacking, feeding);
         let (loaded, skipped) = loaded?;
-        let warnings = skipped
-            .iter()
-            .map(|text| format!("skipped {text}"))
-            .collect();
+        let warnings = skipped.iter().map(|text| format!("skipped {text}")).collect();
         let images = loaded.into_iter().map(|image| load_response::Loaded {
             id: image.id.to_string(),
             names: image.names.iter().map(Reference::to_string).collect(),
         });
-        Ok(Response::new(LoadResponse {
-            images: images.collect(),
-            warnings,
-        }))
+        Ok(Response::new(LoadResponse { images: images.collect(), warnings }))
     }
 
     async fn import(
@@ -358,9 +325,7 @@ impl Rpc for ImagesService {
             }
         };
         let (id, ()) = tokio::join!(unpacking, feeding);
-        Ok(Response::new(ImportResponse {
-            id: id?.to_string(),
-        }))
+        Ok(Response::new(ImportResponse { id: id?.to_string() }))
     }
 
     async fn list(
@@ -445,8 +410,7 @@ pub(crate) fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status>
 }
 
 fn public_key(pem: &str) -> Result<PublicKey, Status> {
-    pem.parse()
-        .map_err(|error| Status::invalid_argument(format!("invalid public key: {error}")))
+    pem.parse().map_err(|error| Status::invalid_argument(format!("invalid public key: {error}")))
 }
 
 fn reference(name: &str) -> Result<Reference, Status> {

@@ -127,29 +127,27 @@ impl Rpc for LocalContainersService {
         let weight =
             weight.map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
         let key = std::mem::take(&mut request.key);
-        let updated = self
-            .0
-            .update(&key, restart, move |resources, cpu_period_us| {
-                if request.nano_cpus.is_some() {
-                    *cpu_period_us = request.cpu_period_us;
-                }
-                let set = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
-                set(&mut resources.limits.nano_cpus, request.nano_cpus);
-                set(&mut resources.limits.memory_bytes, request.memory_bytes);
-                set(&mut resources.limits.pids, request.pids);
-                let reserved = &mut resources.reservations;
-                set(&mut reserved.memory_bytes, request.memory_reservation_bytes);
-                set(&mut resources.cpu.shares, request.cpu_shares);
-                resources.swap_bytes = request.swap_bytes.or(resources.swap_bytes);
-                for (value, new) in [
-                    (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
-                    (&mut resources.cpu.cpuset_mems, request.cpuset_mems),
-                ] {
-                    *value = new.unwrap_or_else(|| std::mem::take(value));
-                }
-                let io = &mut resources.block_io;
-                io.weight = weight.unwrap_or(io.weight);
-            });
+        let updated = self.0.update(&key, restart, move |resources, cpu_period_us| {
+            if request.nano_cpus.is_some() {
+                *cpu_period_us = request.cpu_period_us;
+            }
+            let set = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
+            set(&mut resources.limits.nano_cpus, request.nano_cpus);
+            set(&mut resources.limits.memory_bytes, request.memory_bytes);
+            set(&mut resources.limits.pids, request.pids);
+            let reserved = &mut resources.reservations;
+            set(&mut reserved.memory_bytes, request.memory_reservation_bytes);
+            set(&mut resources.cpu.shares, request.cpu_shares);
+            resources.swap_bytes = request.swap_bytes.or(resources.swap_bytes);
+            for (value, new) in [
+                (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
+                (&mut resources.cpu.cpuset_mems, request.cpuset_mems),
+            ] {
+                *value = new.unwrap_or_else(|| std::mem::take(value));
+            }
+            let io = &mut resources.block_io;
+            io.weight = weight.unwrap_or(io.weight);
+        });
         updated.await.map_err(status::of)?;
         Ok(Response::new(wire::UpdateResponse {}))
     }
@@ -175,10 +173,7 @@ impl Rpc for LocalContainersService {
     ) -> Result<Response<wire::PruneResponse>, Status> {
         let pruned = self.0.prune(&filters(&request.get_ref().filters)?).await;
         let (ids, reclaimed_bytes) = pruned.map_err(status::of)?;
-        Ok(Response::new(wire::PruneResponse {
-            ids,
-            reclaimed_bytes,
-        }))
+        Ok(Response::new(wire::PruneResponse { ids, reclaimed_bytes }))
     }
 
     async fn commit(
@@ -234,16 +229,12 @@ fn optional_signal(text: &str) -> Result<Option<Signal>, Status> {
 }
 
 pub(crate) fn signal(text: &str) -> Result<Signal, Status> {
-    text.parse()
-        .map_err(|error| Status::invalid_argument(format!("Invalid signal: {error}")))
+    text.parse().map_err(|error| Status::invalid_argument(format!("Invalid signal: {error}")))
 }
 
 pub(crate) fn filters(texts: &[String]) -> Result<Vec<Filter>, Status> {
     let invalid = |problem: String| Status::invalid_argument(format!("invalid filter: {problem}"));
-    texts
-        .iter()
-        .map(|text| text.parse().map_err(invalid))
-        .collect()
+    texts.iter().map(|text| text.parse().map_err(invalid)).collect()
 }
 
 fn message(container: Container) -> wire::Container {

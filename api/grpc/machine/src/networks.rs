@@ -60,11 +60,7 @@ impl LocalNetworks for NetworksService {
         &self,
         request: Request<wire::ConnectNetworkRequest>,
     ) -> Result<Response<wire::ConnectNetworkResponse>, Status> {
-        let wire::ConnectNetworkRequest {
-            container,
-            endpoint,
-            links,
-        } = request.into_inner();
+        let wire::ConnectNetworkRequest { container, endpoint, links } = request.into_inner();
         let endpoint = NetworkEndpoint::try_from(endpoint.unwrap_or_default());
         let endpoint = endpoint.map_err(status::invalid)?;
         let connected = self.0.connect(&container, endpoint, links).await;
@@ -78,10 +74,7 @@ impl LocalNetworks for NetworksService {
     ) -> Result<Response<wire::DisconnectNetworkResponse>, Status> {
         let request = request.into_inner();
         let (container, network) = (&request.container, &request.network);
-        self.0
-            .disconnect(container, network, request.force)
-            .await
-            .map_err(status::of)?;
+        self.0.disconnect(container, network, request.force).await.map_err(status::of)?;
         Ok(Response::new(wire::DisconnectNetworkResponse {}))
     }
 }

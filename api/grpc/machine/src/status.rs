@@ -24,13 +24,8 @@ pub fn of(error: impl Into<Error>) -> Status {
         ErrorKind::Internal => Code::Internal,
     };
     let mut status = Status::new(code, message);
-    if let ErrorKind::NotStarted {
-        exit_code: Some(code),
-    } = kind
-    {
-        status
-            .metadata_mut()
-            .insert(EXIT_CODE_KEY, MetadataValue::from(code));
+    if let ErrorKind::NotStarted { exit_code: Some(code) } = kind {
+        status.metadata_mut().insert(EXIT_CODE_KEY, MetadataValue::from(code));
     }
     status
 }

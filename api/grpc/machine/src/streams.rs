@@ -33,10 +33,7 @@ pub(crate) struct Streams {
 
 impl Streams {
     pub(crate) fn new(api: Containers) -> Self {
-        Self {
-            api,
-            connections: TaskTracker::new(),
-        }
+        Self { api, connections: TaskTracker::new() }
     }
 }
 

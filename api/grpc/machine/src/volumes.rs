@@ -46,10 +46,7 @@ impl Rpc for VolumesService {
         let request = request.into_inner();
         let new = NewVolume {
             name: request.name,
-            driver: DriverConfig {
-                name: request.driver,
-                options: request.options,
-            },
+            driver: DriverConfig { name: request.driver, options: request.options },
             labels: request.labels,
         };
         let volume = Some(message(self.0.create(new).await.map_err(status::of)?));
@@ -63,10 +60,7 @@ impl Rpc for VolumesService {
         let volumes = self.0.list(request.get_ref().with_sizes).await;
         let volumes = volumes
             .into_iter()
-            .map(|(summary, size_bytes)| Volume {
-                size_bytes,
-                ..message(summary)
-            })
+            .map(|(summary, size_bytes)| Volume { size_bytes, ..message(summary) })
             .collect();
         Ok(Response::new(ListVolumesResponse { volumes }))
     }
@@ -86,8 +80,7 @@ impl Rpc for VolumesService {
     ) -> Result<Response<UpdateVolumeResponse>, Status> {
         let request = request.into_inner();
         let updated =
-            self.0
-                .update_labels(request.name, request.removed_labels, request.added_labels);
+            self.0.update_labels(request.name, request.removed_labels, request.added_labels);
         let updated = updated.await.map_err(status::of)?;
         let volume = Some(message(updated));
         Ok(Response::new(UpdateVolumeResponse { volume }))
@@ -108,20 +101,13 @@ impl Rpc for VolumesService {
     ) -> Result<Response<PruneVolumesResponse>, Status> {
         let pruned = self.0.prune(request.into_inner().names).await;
         let (removed, reclaimed_bytes) = pruned.map_err(status::of)?;
-        let response = PruneVolumesResponse {
-            removed,
-            reclaimed_bytes,
-        };
+        let response = PruneVolumesResponse { removed, reclaimed_bytes };
         Ok(Response::new(response))
     }
 }
 
 fn message(summary: VolumeSummary) -> Volume {
-    let VolumeSummary {
-        volume,
-        mountpoint,
-        tasks,
-    } = summary;
+    let VolumeSummary { volume, mountpoint, tasks } = summary;
     Volume {
         name: volume.name,
         driver: volume.driver,

@@ -58,10 +58,7 @@ impl Blocks {
             fill(file, offset, data)?;
             let ciphertext = &mut self.ciphertext[..length];
             ciphertext.copy_from_slice(data);
-            let block = Block {
-                offset,
-                tag: tag(&self.key, ciphertext),
-            };
+            let block = Block { offset, tag: tag(&self.key, ciphertext) };
             let is_new = before.next_if(|known| known.offset == offset) != Some(&block);
             put_block(out, block, data, is_new)?;
             blocks.push(block);

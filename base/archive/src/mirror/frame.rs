@@ -102,19 +102,13 @@ pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::R
         return Ok(Part::Size(number));
     }
     let length = usize::try_from(number).unwrap_or(usize::MAX);
-    let data = buffer
-        .get_mut(..length)
-        .ok_or_else(|| invalid("size of a block"))?;
+    let data = buffer.get_mut(..length).ok_or_else(|| invalid("size of a block"))?;
     let tag = get_array(input)?;
     let is_new = u8::from_le_bytes(get_array(input)?) != 0;
     if is_new {
         input.read_exact(data)?;
     }
-    Ok(Part::Block {
-        block: Block { offset, tag },
-        length,
-        data: is_new.then_some(&*data),
-    })
+    Ok(Part::Block { block: Block { offset, tag }, length, data: is_new.then_some(&*data) })
 }
 
 fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
@@ -128,9 +122,7 @@ fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
         Kind::Fifo => (6, &[], 0, 0),
     };
     let time = entry.modified_at;
-    for number in [
-        kind, major, minor, entry.mode, entry.uid, entry.gid, time.nanos,
-    ] {
+    for number in [kind, major, minor, entry.mode, entry.uid, entry.gid, time.nanos] {
         put(out, number.into())?;
     }
     put(out, time.secs.cast_unsigned())?;
@@ -148,9 +140,7 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
     let mut numbers = [0_u32; 7];
     for number in &mut numbers {
         // System calls interpret the highest ID as "do not change".
-        let valid = u32::try_from(get(input)?)
-            .ok()
-            .filter(|number| *number < u32::MAX);
+        let valid = u32::try_from(get(input)?).ok().filter(|number| *number < u32::MAX);
         *number = valid.ok_or_else(|| invalid("number"))?;
     }
     let [kind, major, minor, mode, uid, gid, nanos] = numbers;

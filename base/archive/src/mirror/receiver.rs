@@ -22,15 +22,8 @@ impl Receiver {
     pub fn new(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
         let tree = || Tree::exact(path, trash, what);
         Ok(Self {
-            creator: Creator {
-                tree: tree()?,
-                what: what.to_owned(),
-                buffer: vec![0; BLOCK_BYTES],
-            },
-            writer: Writer {
-                tree: tree()?,
-                what: what.to_owned(),
-            },
+            creator: Creator { tree: tree()?, what: what.to_owned(), buffer: vec![0; BLOCK_BYTES] },
+            writer: Writer { tree: tree()?, what: what.to_owned() },
         })
     }
 
@@ -43,10 +36,7 @@ impl Receiver {
             let writing =
                 writing.map_err(|error| Error::file("write", Path::new(&creator.what), error))?;
             let created = creator.pass(input, queue);
-            writing
-                .join()
-                .unwrap_or_else(|panic| resume_unwind(panic))
-                .and(created)
+            writing.join().unwrap_or_else(|panic| resume_unwind(panic)).and(created)
         })
     }
 
@@ -115,11 +105,9 @@ impl Creator {
             match get_part(input, &mut self.buffer)
                 .map_err(|error| unreadable(&self.what, error))?
             {
-                Part::Block {
-                    block,
-                    length,
-                    data,
-                } => queue.push(Step::Block(block, length, data.map(<[u8]>::to_vec)))?,
+                Part::Block { block, length, data } => {
+                    queue.push(Step::Block(block, length, data.map(<[u8]>::to_vec)))?
+                }
                 Part::Size(last) => return queue.push(Step::Close(last)),
             }
         }

@@ -103,14 +103,8 @@ impl<W: Write> Pass<'_, W> {
         depth: usize,
     ) -> io::Result<Sent> {
         let stat = node.stat();
-        let is_unchanged = before
-            .as_ref()
-            .is_some_and(|sent| sent.stamp == Some(stamp(stat)));
-        let first = if node.is_directory() {
-            None
-        } else {
-            self.links.find(stat, path)
-        };
+        let is_unchanged = before.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
+        let first = if node.is_directory() { None } else { self.links.find(stat, path) };
         let content = match (first, before.map(|sent| sent.content)) {
             (Some(target), _) => self.other(path, stat, Kind::Hardlink { target })?,
             (None, Some(Content::File(blocks))) if is_unchanged => Content::File(blocks),
@@ -131,18 +125,13 @@ impl<W: Write> Pass<'_, W> {
                     depth,
                 )?)
             }
-            (None, before) if node.kind() == FileType::RegularFile => Content::File(
-                self.file(path, node, before)
-                    .map_err(|error| at(path, error))?,
-            ),
+            (None, before) if node.kind() == FileType::RegularFile => {
+                Content::File(self.file(path, node, before).map_err(|error| at(path, error))?)
+            }
             (None, _) => self.other(path, stat, special_kind(node)?)?,
         };
         let is_settled = is_unchanged || stat.st_ctime < self.settled_before;
-        Ok(Sent {
-            name: name.into(),
-            stamp: is_settled.then(|| stamp(stat)),
-            content,
-        })
+        Ok(Sent { name: name.into(), stamp: is_settled.then(|| stamp(stat)), content })
     }
 
     fn children(
@@ -164,10 +153,7 @@ impl<W: Write> Pass<'_, W> {
                 Frame::Remove(child_path(path, &removed.name)).write(self.out)?;
             }
             let known = before.next_if(|sent| *sent.name == *name.as_slice());
-            if known
-                .as_ref()
-                .is_some_and(|sent| is_same_file(directory, sent))
-            {
+            if known.as_ref().is_some_and(|sent| is_same_file(directory, sent)) {
                 children.extend(known);
                 continue;
             }
@@ -229,9 +215,9 @@ fn special_kind(node: &Node) -> io::Result<Kind> {
     let device = node.stat().st_rdev;
     let (major, minor) = (major(device), minor(device));
     Ok(match node.kind() {
-        FileType::Symlink => Kind::Symlink {
-            target: readlinkat(node, c"", Vec::new())?.into_bytes(),
-        },
+        FileType::Symlink => {
+            Kind::Symlink { target: readlinkat(node, c"", Vec::new())?.into_bytes() }
+        }
         FileType::CharacterDevice => Kind::CharDevice { major, minor },
         FileType::BlockDevice => Kind::BlockDevice { major, minor },
         _ => Kind::Fifo,

@@ -36,9 +36,7 @@ impl Mirror {
     fn pass(&mut self) -> usize {
         let now = self.from.metadata().unwrap().ctime();
         let mut changes = vec![];
-        self.sender
-            .pass(&self.from, Some(now), &mut changes)
-            .unwrap();
+        self.sender.pass(&self.from, Some(now), &mut changes).unwrap();
         self.receiver.pass(&mut changes.as_slice()).unwrap();
         changes.len()
     }
@@ -79,15 +77,9 @@ fn copy_follows_every_kind_of_change() {
             edit(dir.join("large")).set_len(0)?;
             edit(dir.join("large")).set_len(1 << 20)
         }),
-        ("a mode", |dir| {
-            fs::set_permissions(dir.join("sub"), Permissions::from_mode(0o2750))
-        }),
-        ("a removed directory", |dir| {
-            fs::remove_dir_all(dir.join("sub"))
-        }),
-        ("a renamed directory", |dir| {
-            fs::rename(dir.join("sub"), dir.join("new"))
-        }),
+        ("a mode", |dir| fs::set_permissions(dir.join("sub"), Permissions::from_mode(0o2750))),
+        ("a removed directory", |dir| fs::remove_dir_all(dir.join("sub"))),
+        ("a renamed directory", |dir| fs::rename(dir.join("sub"), dir.join("new"))),
         ("a directory becomes a link", |dir| {
             fs::remove_dir_all(dir.join("sub"))?;
             symlink("/", dir.join("sub"))
@@ -101,12 +93,8 @@ fn copy_follows_every_kind_of_change() {
             fs::remove_file(dir.join("a"))?;
             fs::write(dir.join("a"), "other")
         }),
-        ("the first of two names is removed", |dir| {
-            fs::remove_file(dir.join("a"))
-        }),
-        ("a new first name", |dir| {
-            fs::hard_link(dir.join("large"), dir.join("first"))
-        }),
+        ("the first of two names is removed", |dir| fs::remove_file(dir.join("a"))),
+        ("a new first name", |dir| fs::hard_link(dir.join("large"), dir.join("first"))),
     ];
     for (what, change) in changes {
         let mut mirror = Mirror::new();
@@ -129,9 +117,7 @@ fn only_changed_blocks_are_sent() {
     let mut mirror = Mirror::new();
     let path = mirror.from.join("table");
     fs::write(&path, vec![1; 10 * BLOCK_BYTES]).unwrap();
-    edit(path.clone())
-        .set_len(200 * BLOCK_BYTES as u64)
-        .unwrap();
+    edit(path.clone()).set_len(200 * BLOCK_BYTES as u64).unwrap();
     assert_eq!(mirror.pass() / BLOCK_BYTES, 10);
     edit(path).write_all_at(b"row", 300_000).unwrap();
     assert_eq!(mirror.pass() / BLOCK_BYTES, 1);
@@ -141,14 +127,8 @@ fn only_changed_blocks_are_sent() {
 #[test]
 fn copy_keeps_holes_and_follows_attributes() {
     let mut mirror = Mirror::new();
-    let (path, copy) = (
-        mirror.from.join("table"),
-        mirror.dir.path().join("to/table"),
-    );
-    File::create(&path)
-        .unwrap()
-        .write_all_at(b"end", 8 << 20)
-        .unwrap();
+    let (path, copy) = (mirror.from.join("table"), mirror.dir.path().join("to/table"));
+    File::create(&path).unwrap().write_all_at(b"end", 8 << 20).unwrap();
     setxattr(&path, "user.old", b"1", XattrFlags::empty()).unwrap();
     mirror.pass();
     removexattr(&path, "user.old").unwrap();
@@ -194,10 +174,7 @@ fn damaged_block_of_the_copy_fails_the_pass() {
     copy.write_all_at(b"x", 5).unwrap();
     edit(path).write_all_at(b"row", 100_000).unwrap();
     let mut changes = vec![];
-    mirror
-        .sender
-        .pass(&mirror.from, None, &mut changes)
-        .unwrap();
+    mirror.sender.pass(&mirror.from, None, &mut changes).unwrap();
     let refused = mirror.receiver.pass(&mut changes.as_slice()).unwrap_err();
     assert!(refused.to_string().contains("differs"), "{refused}");
 }
@@ -216,9 +193,7 @@ fn fingerprint_shows_a_missing_byte() {
 fn changes_stay_in_the_copy() {
     let mut mirror = Mirror::new();
     let mut changes = vec![];
-    Frame::Remove(b"../from".to_vec())
-        .write(&mut changes)
-        .unwrap();
+    Frame::Remove(b"../from".to_vec()).write(&mut changes).unwrap();
     let refused = mirror.receiver.pass(&mut changes.as_slice()).unwrap_err();
     assert!(refused.to_string().contains("leads out"), "{refused}");
     assert!(mirror.from.exists());

@@ -37,24 +37,15 @@ pub(super) struct Queue {
 impl Queue {
     pub(super) fn new() -> (Self, Receiver<Vec<Step>>) {
         let (batches, received) = sync_channel(1);
-        (
-            Self {
-                batches,
-                steps: vec![],
-                bytes: 0,
-            },
-            received,
-        )
+        (Self { batches, steps: vec![], bytes: 0 }, received)
     }
 
     pub(super) fn push(&mut self, step: Step) -> Result<(), Error> {
         self.bytes += match &step {
             Step::Block(_, length, _) => *length,
-            Step::Open(_, entry, _) => entry
-                .xattrs
-                .iter()
-                .map(|(name, value)| name.len() + value.len())
-                .sum(),
+            Step::Open(_, entry, _) => {
+                entry.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum()
+            }
             Step::Begin(_) | Step::Close(_) => 0,
         };
         self.steps.push(step);

@@ -28,10 +28,8 @@ pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
 
 /// Whether a directory hides the content of lower layers.
 pub(super) fn is_opaque(directory: impl AsFd) -> io::Result<bool> {
-    Ok(
-        xattrs::value(directory, xattrs::opaque_attribute().as_bytes())?
-            .is_some_and(|value| value == b"y"),
-    )
+    Ok(xattrs::value(directory, xattrs::opaque_attribute().as_bytes())?
+        .is_some_and(|value| value == b"y"))
 }
 
 /// The records for all attributes that belong to a file, including its access control lists.
@@ -39,10 +37,7 @@ pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for (name, value) in xattrs::of_file(file)? {
         let name = xattrs::escaped(&name);
-        records.extend(record(
-            &[b"SCHILY.xattr.", name.as_slice()].concat(),
-            &value,
-        ));
+        records.extend(record(&[b"SCHILY.xattr.", name.as_slice()].concat(), &value));
     }
     Ok(records)
 }

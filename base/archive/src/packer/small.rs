@@ -52,11 +52,7 @@ fn read_one(directory: &Node, name: &[u8], ids: Ids) -> Option<SmallFile> {
     let mut content = vec![0; size.filter(|size| *size <= BYTES_MAX)?];
     file.read_exact(&mut content).ok()?;
     let records = attributes(&file, ids).ok()?;
-    (content.len() + records.len() <= BYTES_MAX).then_some(SmallFile {
-        stat,
-        records,
-        content,
-    })
+    (content.len() + records.len() <= BYTES_MAX).then_some(SmallFile { stat, records, content })
 }
 
 impl<W: Write> Packer<W> {

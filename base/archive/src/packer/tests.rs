@@ -53,13 +53,7 @@ fn extracted_files_are_equal() {
     assert!(archive == pack(b"new", &from), "the order is fixed");
     unpack(&archive, &to, None).unwrap();
     let new = to.join("new");
-    for path in [
-        Path::new("sub"),
-        long.as_ref(),
-        bytes,
-        "same".as_ref(),
-        "sparse".as_ref(),
-    ] {
+    for path in [Path::new("sub"), long.as_ref(), bytes, "same".as_ref(), "sparse".as_ref()] {
         let (before, after) = (from.join(path), new.join(path));
         let (before, after) = (before.metadata().unwrap(), after.metadata().unwrap());
         assert_eq!(before.mode(), after.mode(), "{path:?}");
@@ -71,10 +65,7 @@ fn extracted_files_are_equal() {
     }
     assert_eq!(std::fs::read(new.join("same")).unwrap(), b"text");
     assert_eq!(std::fs::read(new.join(bytes)).unwrap(), vec![7; 300_000]);
-    assert_eq!(
-        std::fs::read_link(new.join("link")).unwrap(),
-        Path::new("/etc/passwd")
-    );
+    assert_eq!(std::fs::read_link(new.join("link")).unwrap(), Path::new("/etc/passwd"));
     assert!(new.join("fifo").metadata().unwrap().file_type().is_fifo());
     assert!(!new.join("socket").exists());
     let copy = File::open(new.join("sparse")).unwrap();
@@ -94,10 +85,7 @@ fn gnu_tar_extracts_sparse_files() {
     let from = dir.path().join("from");
     std::fs::create_dir(&from).unwrap();
     let long = "long".repeat(40);
-    for (name, size) in [
-        ("ends with data", (17 << 20) + 4),
-        (long.as_str(), 18 << 20),
-    ] {
+    for (name, size) in [("ends with data", (17 << 20) + 4), (long.as_str(), 18 << 20)] {
         let file = File::create(from.join(name)).unwrap();
         file.write_all_at(b"data", 17 << 20).unwrap();
         file.set_len(size).unwrap();
@@ -128,10 +116,7 @@ fn copies_replace_only_files_of_the_same_kind() {
     std::fs::create_dir_all(to.join("f")).unwrap();
     std::fs::write(from.join("f"), "new").unwrap();
     std::fs::write(to.join("x"), "old").unwrap();
-    for (name, expected) in [
-        ("f", "overwrite a directory"),
-        ("x", "overwrite a non-directory"),
-    ] {
+    for (name, expected) in [("f", "overwrite a directory"), ("x", "overwrite a non-directory")] {
         let archive = pack(name.as_bytes(), &from.join(name));
         let error = unpack(&archive, &to, None).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
@@ -142,11 +127,7 @@ fn copies_replace_only_files_of_the_same_kind() {
     let error = unpack(&truncated[..514], &to, None).unwrap_err();
     assert!(error.to_string().contains("truncated"), "{error}");
     assert_eq!(std::fs::read(to.join("x")).unwrap(), b"new");
-    assert_eq!(
-        std::fs::read_dir(&to).unwrap().count(),
-        2,
-        "nothing is left"
-    );
+    assert_eq!(std::fs::read_dir(&to).unwrap().count(), 2, "nothing is left");
 }
 
 #[test]
@@ -162,8 +143,7 @@ fn links_in_an_archive_do_not_lead_out_of_the_destination() {
         header.set_size(0);
         tar.append_link(&mut header, "link", target).unwrap();
         header.set_entry_type(EntryType::Regular);
-        tar.append_data(&mut header, "link/file", io::empty())
-            .unwrap();
+        tar.append_data(&mut header, "link/file", io::empty()).unwrap();
         // Its target is searched in the destination, where it does not exist.
         drop(unpack(&tar.into_inner().unwrap(), &to, None));
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{target}");
@@ -179,10 +159,7 @@ fn owners_are_those_of_the_user_namespace() {
         println!("skipped: not root");
         return;
     }
-    let ids = Ids {
-        first: 100_000,
-        count: 65_536,
-    };
+    let ids = Ids { first: 100_000, count: 65_536 };
     for (on_disk, in_archive) in [(100_000, 0), (100_999, 999), (0, 65_534)] {
         std::os::unix::fs::chown(&file, Some(on_disk), Some(on_disk)).unwrap();
         let mut packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), ids);
@@ -190,10 +167,7 @@ fn owners_are_those_of_the_user_namespace() {
         let archive = packer.finish().unwrap();
         let mut tar = TarReader::new(&archive[..], "it");
         let entry = tar.next_entry().unwrap().unwrap();
-        assert_eq!(
-            (entry.uid, entry.gid, entry.kind),
-            (in_archive, in_archive, Kind::File)
-        );
+        assert_eq!((entry.uid, entry.gid, entry.kind), (in_archive, in_archive, Kind::File));
         if on_disk > 0 {
             unpack(&archive, dir.path(), Some(ids)).unwrap();
             assert_eq!(file.metadata().unwrap().uid(), on_disk);

@@ -53,11 +53,7 @@ fn entry(text: &str) -> Result<(u16, u32, u16), String> {
         _ => return Err(invalid()),
     };
     // A name can stand for another ID here than on the machine that has written the archive.
-    let id = if name.is_empty() {
-        Ok(NO_ID)
-    } else {
-        id.parse()
-    };
+    let id = if name.is_empty() { Ok(NO_ID) } else { id.parse() };
     let id = id.map_err(|_| {
         format!(
             "has an access control list that names {name:?} without its ID: create the archive with \
@@ -91,18 +87,8 @@ mod tests {
 
     #[test]
     fn names_and_damaged_entries_are_refused() {
-        assert!(
-            attribute(b"user:www-data:rwx")
-                .unwrap_err()
-                .contains("without its ID")
-        );
-        for text in [
-            "user",
-            "mask:1:r",
-            "user::q",
-            "owner@:r:allow",
-            "user:1:r:2:3",
-        ] {
+        assert!(attribute(b"user:www-data:rwx").unwrap_err().contains("without its ID"));
+        for text in ["user", "mask:1:r", "user::q", "owner@:r:allow", "user:1:r:2:3"] {
             assert!(attribute(text.as_bytes()).is_err(), "{text}");
         }
     }

@@ -8,19 +8,13 @@ use crate::Error;
 impl<R: Read> TarReader<R> {
     /// Reads the rest of the stream, so that its digest is complete.
     pub fn drain(&mut self) -> Result<(), Error> {
-        io::copy(&mut self.inner, &mut io::sink())
-            .map(drop)
-            .map_err(|e| self.read_error(e))
+        io::copy(&mut self.inner, &mut io::sink()).map(drop).map_err(|e| self.read_error(e))
     }
 
     /// Rejects an archive without an end marker, because it may have been truncated between two
     /// entries.
     pub fn require_end_marker(&self) -> Result<(), Error> {
-        if self.has_end_marker {
-            Ok(())
-        } else {
-            Err(self.truncated())
-        }
+        if self.has_end_marker { Ok(()) } else { Err(self.truncated()) }
     }
 
     /// Reads the stream behind the last entry, and rejects it if the end marker was only a block of zeros in
@@ -28,9 +22,7 @@ impl<R: Read> TarReader<R> {
     pub fn require_only_padding(&mut self) -> Result<(), Error> {
         // The count includes the end marker.
         if self.entries <= 1 {
-            return Err(Error::NotTar {
-                what: self.what.clone(),
-            });
+            return Err(Error::NotTar { what: self.what.clone() });
         }
         let mut block = [0; BLOCK_BYTES];
         loop {

@@ -58,8 +58,7 @@ impl Pending {
                 && !self.records.contains_key(&key)
             {
                 let value = super::acl::attribute(text)?;
-                self.records
-                    .extend((!value.is_empty()).then_some((key, value)));
+                self.records.extend((!value.is_empty()).then_some((key, value)));
             }
         }
         Ok(())

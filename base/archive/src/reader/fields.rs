@@ -10,11 +10,7 @@ pub(super) fn checksum_is_right(header: &tar::Header) -> bool {
     };
     let (mut unsigned, mut signed) = (0_i64, 0_i64);
     for (at, &byte) in header.as_bytes().iter().enumerate() {
-        let byte = if CHECKSUM_AT.contains(&at) {
-            b' '
-        } else {
-            byte
-        };
+        let byte = if CHECKSUM_AT.contains(&at) { b' ' } else { byte };
         unsigned += i64::from(byte);
         signed += i64::from(byte.cast_signed());
     }

@@ -36,11 +36,7 @@ impl Sparse {
             data += bytes;
         }
         parts.reverse();
-        (end <= size && data == stored).then_some(Self {
-            parts,
-            position: 0,
-            size,
-        })
+        (end <= size && data == stored).then_some(Self { parts, position: 0, size })
     }
 
     /// Number of bytes that have not been read.
@@ -88,11 +84,7 @@ impl<R: Read> TarReader<R> {
             (self.parts_in_record(map)?, size.unwrap_or_default())
         } else if record("GNU.sparse.major")? == Some(1) {
             (self.parts_in_data()?, size.unwrap_or_default())
-        } else if pending
-            .records
-            .keys()
-            .any(|k| k.starts_with(b"GNU.sparse."))
-        {
+        } else if pending.records.keys().any(|k| k.starts_with(b"GNU.sparse.")) {
             return Err(self.bad_header("the format of a sparse file is not supported"));
         } else {
             return Ok(None);
@@ -111,9 +103,8 @@ impl<R: Read> TarReader<R> {
 
     /// The format of `tar --format=gnu`. Further blocks follow the header if necessary.
     fn parts_in_header(&mut self, header: &tar::Header) -> Result<(Vec<(u64, u64)>, u64), Error> {
-        let gnu = header
-            .as_gnu()
-            .ok_or_else(|| self.bad_header("a sparse file needs a GNU header"))?;
+        let gnu =
+            header.as_gnu().ok_or_else(|| self.bad_header("a sparse file needs a GNU header"))?;
         let mut parts = Vec::new();
         self.add_parts(&gnu.sparse, &mut parts)?;
         let mut is_extended = gnu.is_extended();
@@ -154,9 +145,8 @@ impl<R: Read> TarReader<R> {
     fn parts_in_data(&mut self) -> Result<Vec<(u64, u64)>, Error> {
         let count = self.line()?;
         self.check_count(count)?;
-        let parts = (0..count)
-            .map(|_| Ok((self.line()?, self.line()?)))
-            .collect::<Result<_, Error>>()?;
+        let parts =
+            (0..count).map(|_| Ok((self.line()?, self.line()?))).collect::<Result<_, Error>>()?;
         // The data starts with a new block.
         let mut unused = [0; BLOCK_BYTES];
         let bytes = self.left.wrapping_add(self.padding) as usize % BLOCK_BYTES;

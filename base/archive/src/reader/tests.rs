@@ -100,10 +100,7 @@ fn extended_headers_override_and_binary_attributes_survive() {
     assert_eq!(entry.uid, 3_000_000);
     assert_eq!(entry.modified_at.nanos, 500_000_000);
     assert_eq!(
-        entry
-            .xattrs
-            .get(&b"security.capability"[..])
-            .map(Vec::as_slice),
+        entry.xattrs.get(&b"security.capability"[..]).map(Vec::as_slice),
         Some(&capability[..])
     );
     let mut contents = String::new();
@@ -126,10 +123,7 @@ fn unreadable_archives_are_explained() {
         (block(&header(b'S', "file", 0), b""), "needs a GNU header"),
         (block(&header(b'Z', "file", 0), b""), "unsupported type `Z`"),
         (block(&header(b'x', "pax", 4), b"9 a="), "malformed"),
-        (
-            block(&header(b'x', "pax", u64::from(u32::MAX)), b""),
-            "too large",
-        ),
+        (block(&header(b'x', "pax", u64::from(u32::MAX)), b""), "too large"),
         (block(&header(b'x', "pax", 6), b"6 a=b\n"), "truncated"),
     ];
     for (row, (bytes, expected)) in table.into_iter().enumerate() {
@@ -177,39 +171,22 @@ fn sparse_files() -> Vec<Vec<u8>> {
     }
     old.set_cksum();
     let extended = |records: &[(&str, &str)], data: &[u8]| {
-        let records = records
-            .iter()
-            .map(|(key, value)| record(key, value.as_bytes()));
+        let records = records.iter().map(|(key, value)| record(key, value.as_bytes()));
         let records = records.collect::<Vec<_>>().concat();
         [
             block(&header(b'x', "pax", records.len() as u64), &records),
-            block(
-                &header(b'0', "GNUSparseFile.1/file", data.len() as u64),
-                data,
-            ),
+            block(&header(b'0', "GNUSparseFile.1/file", data.len() as u64), data),
         ]
         .concat()
     };
     let name = ("GNU.sparse.name", "file");
-    let in_record = extended(
-        &[
-            name,
-            ("GNU.sparse.size", "20"),
-            ("GNU.sparse.map", "5,3,12,3"),
-        ],
-        b"abcdef",
-    );
+    let in_record =
+        extended(&[name, ("GNU.sparse.size", "20"), ("GNU.sparse.map", "5,3,12,3")], b"abcdef");
     let mut data = b"3\n5\n3\n12\n3\n20\n0\n".to_vec();
     data.resize(BLOCK_BYTES, 0);
     data.extend_from_slice(b"abcdef");
-    let in_data = extended(
-        &[
-            name,
-            ("GNU.sparse.major", "1"),
-            ("GNU.sparse.realsize", "20"),
-        ],
-        &data,
-    );
+    let in_data =
+        extended(&[name, ("GNU.sparse.major", "1"), ("GNU.sparse.realsize", "20")], &data);
     vec![block(&old, b"abcdef"), in_record, in_data]
 }
 
@@ -232,11 +209,9 @@ fn holes_of_sparse_files_are_zeroes() {
 #[test]
 fn inconsistent_sparse_files_are_an_error() {
     let map = |size: &str, map: &str| {
-        let records = [
-            record("GNU.sparse.size", size.as_bytes()),
-            record("GNU.sparse.map", map.as_bytes()),
-        ]
-        .concat();
+        let records =
+            [record("GNU.sparse.size", size.as_bytes()), record("GNU.sparse.map", map.as_bytes())]
+                .concat();
         [
             block(&header(b'x', "pax", records.len() as u64), &records),
             block(&header(b'0', "file", 3), b"abc"),

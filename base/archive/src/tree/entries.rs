@@ -180,13 +180,8 @@ impl Tree {
 
     /// Hides `name` in lower layers, but keeps an entry of this layer.
     pub fn whiteout(&mut self, name: &[u8]) -> Result<(), Error> {
-        let made = rustix::fs::mknodat(
-            self.current(),
-            name,
-            FileType::CharacterDevice,
-            Mode::empty(),
-            0,
-        );
+        let made =
+            rustix::fs::mknodat(self.current(), name, FileType::CharacterDevice, Mode::empty(), 0);
         match made {
             // overlayfs merges directories, so mark it as opaque. Other entries already hide lower
             // ones.
@@ -236,11 +231,7 @@ impl Tree {
         }
         rustix::fs::unlinkat(self.current(), name, AtFlags::empty())
             .map_err(|e| self.failed("replace a file in", e))?;
-        Ok(if is_whiteout(&stat) {
-            Cleared::Whiteout
-        } else {
-            Cleared::Other
-        })
+        Ok(if is_whiteout(&stat) { Cleared::Whiteout } else { Cleared::Other })
     }
 
     fn clear_directory(&mut self, name: &[u8]) -> Result<(), Error> {

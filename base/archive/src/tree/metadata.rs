@@ -24,10 +24,7 @@ pub struct Ids {
 
 impl Default for Ids {
     fn default() -> Self {
-        Self {
-            first: 0,
-            count: ALL_IDS,
-        }
+        Self { first: 0, count: ALL_IDS }
     }
 }
 
@@ -115,11 +112,7 @@ impl Tree {
                 .map_err(|e| self.failed("set the mode of a file in", e))?;
         }
         for (attribute, value) in &entry.xattrs {
-            let through = [
-                format!("/proc/self/fd/{}/", dir.as_raw_fd()).as_bytes(),
-                name,
-            ]
-            .concat();
+            let through = [format!("/proc/self/fd/{}/", dir.as_raw_fd()).as_bytes(), name].concat();
             let set = rustix::fs::lsetxattr(&through, &attribute[..], value, XattrFlags::empty());
             self.check_xattr(attribute, set, entry)?;
         }
@@ -184,12 +177,6 @@ impl Tree {
 }
 
 pub(super) fn times(at: ModifiedAt) -> Timestamps {
-    let time = Timespec {
-        tv_sec: at.secs,
-        tv_nsec: at.nanos.into(),
-    };
-    Timestamps {
-        last_access: time,
-        last_modification: time,
-    }
+    let time = Timespec { tv_sec: at.secs, tv_nsec: at.nanos.into() };
+    Timestamps { last_access: time, last_modification: time }
 }

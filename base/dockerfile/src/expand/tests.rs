@@ -21,27 +21,15 @@ fn all_forms_of_variables() {
     for (text, expected) in [
         ("$full", "foobarbaz"),
         ("${full}_x$full_x", "foobarbaz_x"),
-        (
-            "${empty:-x}${empty-y}${nope:-z}${nope-$full}",
-            "xzfoobarbaz",
-        ),
+        ("${empty:-x}${empty-y}${nope:-z}${nope-$full}", "xzfoobarbaz"),
         ("${full:+x}${empty:+y}${empty+z}${nope+w}", "xz"),
-        (
-            "${full#f*b}|${full##f*b}|${full%b*}|${full%%b*}",
-            "arbaz|az|foobar|foo",
-        ),
-        (
-            "${full/ba/fo}|${full//ba/fo}|${full//a?/}",
-            "fooforbaz|fooforfoz|foobb",
-        ),
+        ("${full#f*b}|${full##f*b}|${full%b*}|${full%%b*}", "arbaz|az|foobar|foo"),
+        ("${full/ba/fo}|${full//ba/fo}|${full//a?/}", "fooforbaz|fooforfoz|foobb"),
         ("${nope:-${full}_${empty:-z}}", "foobarbaz_z"),
         (r"${path##*/}${path%\.*}", "d.e/a/b.c/d"),
         ("$1$ a$", "$ a$"),
         ("${full:?no}${empty?no}", "foobarbaz"),
-        (
-            r#"'$full' "$full" \$full "a\"b\n""#,
-            r#"$full foobarbaz $full a"b\n"#,
-        ),
+        (r#"'$full' "$full" \$full "a\"b\n""#, r#"$full foobarbaz $full a"b\n"#),
         (r#"$(x) `y` a\ b"#, "$(x) `y` a b"),
     ] {
         assert_eq!(word(text).as_deref(), Ok(expected), "{text}");
@@ -73,14 +61,8 @@ fn invalid_texts_are_rejected() {
         ("${full", "syntax error: missing '}'"),
         ("${full:", "syntax error: missing '}'"),
         ("${}", "syntax error: bad substitution"),
-        (
-            "'a",
-            "unexpected end of statement while looking for matching single-quote",
-        ),
-        (
-            "\"a",
-            "unexpected end of statement while looking for matching double-quote",
-        ),
+        ("'a", "unexpected end of statement while looking for matching single-quote"),
+        ("\"a", "unexpected end of statement while looking for matching double-quote"),
     ] {
         let expected = format!("failed to process \"{text}\": {problem}");
         assert_eq!(word(text), Err(expected));

@@ -16,9 +16,7 @@ pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
     let command = command.trim_start();
     let test = match (kind.to_uppercase().as_str(), command) {
         ("", _) => {
-            return Err("HEALTHCHECK requires at least one argument"
-                .to_owned()
-                .into());
+            return Err("HEALTHCHECK requires at least one argument".to_owned().into());
         }
         ("NONE", "") => vec!["NONE".to_owned()],
         ("NONE", _) => return Err("HEALTHCHECK NONE takes no arguments".to_owned().into()),

@@ -101,7 +101,7 @@ impl Run {
         let security = flags.value("security").to_lowercase();
         if !["", "sandbox", "insecure"].contains(&security.as_str()) {
             return Err(
-                format!("security {security:?} is not valid: use sandbox or insecure").into(),
+                format!("security {security:?} is not valid: use sandbox or insecure").into()
             );
         }
         let mounts = flags.values("mount").into_iter();
@@ -159,19 +159,14 @@ impl MountOptions {
             char == ',' && !is_quoted
         });
         let fields = fields.map(|field| {
-            let unquoted = field
-                .strip_prefix('"')
-                .and_then(|rest| rest.strip_suffix('"'));
+            let unquoted = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
             let field = unquoted.unwrap_or(field);
             match field.split_once('=') {
                 Some((key, value)) => (key.trim().to_lowercase(), Some(value.to_owned())),
                 None => (field.trim().to_lowercase(), None),
             }
         });
-        let options = Self {
-            text: text.to_owned(),
-            fields: fields.collect(),
-        };
+        let options = Self { text: text.to_owned(), fields: fields.collect() };
         if options.source_name().contains('$') {
             let problem = "'from' doesn't support variable expansion, define alias stage instead";
             return Err(problem.to_owned());
@@ -188,15 +183,12 @@ impl MountOptions {
     #[must_use]
     pub fn source_name(&self) -> &str {
         let last = self.fields.iter().rfind(|(key, _)| key == "from");
-        last.and_then(|(_, value)| value.as_deref())
-            .unwrap_or_default()
+        last.and_then(|(_, value)| value.as_deref()).unwrap_or_default()
     }
 
     /// The values, for replacing their variables.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        self.fields
-            .iter_mut()
-            .filter_map(|(_, value)| value.as_mut())
+        self.fields.iter_mut().filter_map(|(_, value)| value.as_mut())
     }
 
     /// Converts the values, whose variables must have been replaced.
@@ -280,13 +272,7 @@ impl Mount {
 }
 
 impl MountKind {
-    const ALL: [Self; 5] = [
-        Self::Bind,
-        Self::Cache,
-        Self::Tmpfs,
-        Self::Secret,
-        Self::Ssh,
-    ];
+    const ALL: [Self; 5] = [Self::Bind, Self::Cache, Self::Tmpfs, Self::Secret, Self::Ssh];
 
     fn parse(name: &str) -> Result<Self, String> {
         let found = Self::ALL.iter().find(|kind| kind.name() == name);
@@ -335,9 +321,7 @@ impl FromStr for Network {
             "" | "default" => Ok(Self::Default),
             "none" => Ok(Self::None),
             "host" => Ok(Self::Host),
-            _ => Err(format!(
-                "invalid network mode {text:?}: use default, none or host"
-            )),
+            _ => Err(format!("invalid network mode {text:?}: use default, none or host")),
         }
     }
 }

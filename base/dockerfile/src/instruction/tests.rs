@@ -52,10 +52,7 @@ fn copies_have_sources_and_a_destination() {
     };
     let found = copy("COPY --from=b --chown=u:g --exclude=*.a --exclude=b x y /z/");
     assert_eq!(found.sources, ["x", "y"]);
-    assert_eq!(
-        (found.from.as_str(), found.destination.as_str()),
-        ("b", "/z/")
-    );
+    assert_eq!((found.from.as_str(), found.destination.as_str()), ("b", "/z/"));
     assert_eq!(found.excluded, ["*.a", "b"]);
     assert_eq!(copy(r#"COPY ["a b", "/c d/"]"#).sources, ["a b"]);
     let found = copy("COPY <<A f << B /d/\n1\nA\n2\nB");
@@ -71,24 +68,12 @@ fn mounts_have_options() {
         Err(problem) => Err(problem),
     };
     let found = mount("type=Cache,target=/c,mode=0700,uid=5,sharing=LOCKED").unwrap();
-    assert_eq!(
-        (found.kind, found.mode, found.uid),
-        (MountKind::Cache, Some(0o700), 5)
-    );
-    assert_eq!(
-        mount("type=tmpfs,dst=/t,size=1m").unwrap().size_bytes,
-        Some(1 << 20)
-    );
-    assert_eq!(
-        mount("from=a,target=/t,rw").unwrap().is_read_only,
-        Some(false)
-    );
+    assert_eq!((found.kind, found.mode, found.uid), (MountKind::Cache, Some(0o700), 5));
+    assert_eq!(mount("type=tmpfs,dst=/t,size=1m").unwrap().size_bytes, Some(1 << 20));
+    assert_eq!(mount("from=a,target=/t,rw").unwrap().is_read_only, Some(false));
     assert_eq!(mount(r#"type=cache,\"id=a,b\",ro"#).unwrap().id, "a,b");
     for (text, problem) in [
-        (
-            "type=cash,target=/x",
-            "unsupported mount type \"cash\" (did you mean cache?)",
-        ),
+        ("type=cash,target=/x", "unsupported mount type \"cash\" (did you mean cache?)"),
         ("type=secret", "the secret mount needs an id"),
         ("from=$x,target=/t", "'from' doesn't support"),
         ("target=/t,tip=1", "unexpected key 'tip'"),
@@ -109,31 +94,16 @@ fn invalid_instructions_are_rejected() {
         ("ENV =a", "ENV names can not be blank"),
         ("ARG =a", "ARG names can not be blank"),
         ("WORKDIR", "WORKDIR requires exactly one argument"),
-        (
-            "SHELL sh -c",
-            "SHELL requires the arguments to be in JSON form",
-        ),
+        ("SHELL sh -c", "SHELL requires the arguments to be in JSON form"),
         ("ONBUILD onbuild RUN a", "Chaining ONBUILD via"),
         ("ONBUILD from a", "FROM isn't allowed as an ONBUILD trigger"),
-        (
-            "COPY a",
-            "COPY requires at least two arguments, but only one",
-        ),
+        ("COPY a", "COPY requires at least two arguments, but only one"),
         ("COPY http://a/b c", "source can't be a URL for COPY"),
-        (
-            "COPY --from=$a b c",
-            "variable expansion is not supported for --from",
-        ),
+        ("COPY --from=$a b c", "variable expansion is not supported for --from"),
         ("RUN --network=all a", "invalid network mode \"all\""),
         ("RUN --device=gpu a", "--device is not supported"),
-        (
-            "HEALTHCHECK --interval=5 CMD a",
-            "--interval=5: it must be a duration",
-        ),
-        (
-            "HEALTHCHECK a",
-            "Unknown type \"a\" in HEALTHCHECK (try CMD)",
-        ),
+        ("HEALTHCHECK --interval=5 CMD a", "--interval=5: it must be a duration"),
+        ("HEALTHCHECK a", "Unknown type \"a\" in HEALTHCHECK (try CMD)"),
         ("USER --x a", "unknown flag: --x"),
     ] {
         let found = parse(text).unwrap_err();

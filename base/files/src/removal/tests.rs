@@ -9,9 +9,7 @@ use super::*;
 
 /// A directory in memory: a deep tree takes a block for each level on a disk.
 fn memory() -> tempfile::TempDir {
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
 /// Creates `levels` directories, each in the one before, with a file in every hundredth.

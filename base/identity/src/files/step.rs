@@ -12,11 +12,7 @@ use zeroize::Zeroizing;
 pub(super) enum Step {
     /// Writes a complete file and syncs it. A crash can leave a partial file, so this is only used
     /// for `.tmp` names.
-    Write {
-        name: String,
-        mode: u32,
-        bytes: Zeroizing<Vec<u8>>,
-    },
+    Write { name: String, mode: u32, bytes: Zeroizing<Vec<u8>> },
     /// Renames a file and replaces the target.
     Rename { from: String, to: String },
     /// Removes a file if it exists.
@@ -75,15 +71,8 @@ pub(super) fn replace(name: &str, target: &str, mode: u32, bytes: &[u8]) -> [Ste
     let tmp = tmp_of(name);
     let bytes = Zeroizing::new(bytes.to_vec());
     [
-        Step::Write {
-            name: tmp.clone(),
-            mode,
-            bytes,
-        },
-        Step::Rename {
-            from: tmp,
-            to: target.to_owned(),
-        },
+        Step::Write { name: tmp.clone(), mode, bytes },
+        Step::Rename { from: tmp, to: target.to_owned() },
     ]
 }
 

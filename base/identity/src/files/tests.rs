@@ -20,10 +20,7 @@ struct Issuer {
 impl Issuer {
     fn new() -> Self {
         let now = Timestamp::now();
-        Self {
-            root: RootCa::generate(now).unwrap(),
-            now,
-        }
+        Self { root: RootCa::generate(now).unwrap(), now }
     }
 
     fn issue(&self, key: PrivateKey, role: NodeRole) -> Identity {
@@ -33,10 +30,7 @@ impl Issuer {
             node_id: NodeId::from_number(2),
         };
         let csr = key.csr_pem().unwrap();
-        let chain = self
-            .root
-            .issue(&csr, &subject, Duration::ZERO, self.now)
-            .unwrap();
+        let chain = self.root.issue(&csr, &subject, Duration::ZERO, self.now).unwrap();
         Identity::new(key, &chain, self.root.bundle().clone()).unwrap()
     }
 }
@@ -64,12 +58,7 @@ fn content(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap())
-        .map(|entry| {
-            (
-                entry.file_name().into_string().unwrap(),
-                fs::read(entry.path()).unwrap(),
-            )
-        })
+        .map(|entry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap()))
         .collect()
 }
 
@@ -80,13 +69,7 @@ fn crash_in_step(files: &NodeFiles, steps: &[Step], done: usize) {
     }
     if let Some(Step::Write { name, mode, bytes }) = steps.get(done) {
         let half = Zeroizing::new(bytes[..bytes.len() / 2].to_vec());
-        Step::Write {
-            name: name.clone(),
-            mode: *mode,
-            bytes: half,
-        }
-        .run(files.dir())
-        .unwrap();
+        Step::Write { name: name.clone(), mode: *mode, bytes: half }.run(files.dir()).unwrap();
     }
 }
 
@@ -109,14 +92,9 @@ fn crash_everywhere(before: Option<&Identity>, after: &Identity, after_from_step
         (dir, files, steps)
     };
     let check = |files: &NodeFiles, done: usize, step_name: &str| {
-        let found = files
-            .load()
-            .unwrap_or_else(|e| panic!("{step_name}: {e:?}"));
+        let found = files.load().unwrap_or_else(|e| panic!("{step_name}: {e:?}"));
         let is_after = same(found.as_ref(), Some(after));
-        assert!(
-            is_after || same(found.as_ref(), before),
-            "{step_name}: neither old nor new"
-        );
+        assert!(is_after || same(found.as_ref(), before), "{step_name}: neither old nor new");
         if let Some(from) = after_from_step {
             assert_eq!(is_after, done >= from, "{step_name}");
         }
@@ -130,8 +108,7 @@ fn crash_everywhere(before: Option<&Identity>, after: &Identity, after_from_step
         }
         let left = content(files.dir());
         assert!(
-            left.keys()
-                .all(|name| !name.ends_with(".new") && !name.ends_with(".tmp")),
+            left.keys().all(|name| !name.ends_with(".new") && !name.ends_with(".tmp")),
             "{step_name}: {:?} left behind",
             left.keys()
         );
@@ -142,11 +119,7 @@ fn crash_everywhere(before: Option<&Identity>, after: &Identity, after_from_step
         crash_in_step(&files, &steps, done);
         let recovery = files.plan_recovery().unwrap();
         let reopened = NodeFiles::open(dir.path()).unwrap();
-        check(
-            &reopened,
-            done,
-            &format!("crash in step {done} of {}", steps.len()),
-        );
+        check(&reopened, done, &format!("crash in step {done} of {}", steps.len()));
         for recovered in 0..recovery.len() {
             let (dir, files, steps) = start();
             crash_in_step(&files, &steps, done);
@@ -178,12 +151,7 @@ fn crash_during_replacement_leaves_old_or_new_identity() {
 fn crash_during_first_save_leaves_none_or_new_identity() {
     let (_, new) = worker_and_manager();
     let dir = tempfile::tempdir().unwrap();
-    let commit = commit_step(
-        &NodeFiles::open(dir.path())
-            .unwrap()
-            .plan_save(&new)
-            .unwrap(),
-    );
+    let commit = commit_step(&NodeFiles::open(dir.path()).unwrap().plan_save(&new).unwrap());
     crash_everywhere(None, &new, Some(commit));
 }
 
@@ -248,24 +216,12 @@ fn mismatched_files_are_rejected() {
     let key = other.key().to_pem();
     let (error, _dir) = put(NODE_KEY, key.as_bytes());
     assert!(
-        matches!(
-            &error,
-            FilesError::Identity {
-                source: Error::KeyMismatch { .. },
-                ..
-            }
-        ),
+        matches!(&error, FilesError::Identity { source: Error::KeyMismatch { .. }, .. }),
         "{error:?}"
     );
     let (error, _dir) = put(ROOT_CERT, other.roots().pem());
     assert!(
-        matches!(
-            &error,
-            FilesError::Identity {
-                source: Error::Untrusted(_),
-                ..
-            }
-        ),
+        matches!(&error, FilesError::Identity { source: Error::Untrusted(_), .. }),
         "{error:?}"
     );
     let (error, _dir) = put(NODE_CERT, b"\xff\xfe");
@@ -316,21 +272,14 @@ fn concurrent_renewal_and_header_update_keep_both() {
         });
         for version in 1..=20 {
             let set = |key: &mut KeyFile| {
-                assert_eq!(
-                    key.kek_version()?,
-                    version - 1,
-                    "a renewal wrote an older header"
-                );
+                assert_eq!(key.kek_version()?, version - 1, "a renewal wrote an older header");
                 key.set_kek_version(version);
                 Ok(())
             };
             files.update_headers(set).unwrap();
         }
     });
-    assert_eq!(
-        files.key_file().unwrap().unwrap().kek_version().unwrap(),
-        20
-    );
+    assert_eq!(files.key_file().unwrap().unwrap().kek_version().unwrap(), 20);
     assert!(same(files.load().unwrap().as_ref(), Some(&one)));
 }
 
@@ -356,9 +305,7 @@ fn locked_keys_and_join_tokens_of_earlier_versions_are_accepted() {
         let expected = |name| fs::read_to_string(dir.path().join("expected").join(name)).unwrap();
         let files = NodeFiles::open(dir.path().join("certificates")).unwrap();
         assert!(files.is_locked().unwrap(), "{version}");
-        files
-            .unlock(&expected("unlock-key").parse().unwrap())
-            .unwrap();
+        files.unlock(&expected("unlock-key").parse().unwrap()).unwrap();
         let key = files.key_file().unwrap().expect("a key");
         assert!(key.raft_dek().unwrap().is_some(), "{version}");
         assert_eq!(key.kek_version().unwrap(), 1, "{version}");

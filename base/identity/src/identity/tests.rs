@@ -11,20 +11,11 @@ fn issue(root: &RootCa, key: &PrivateKey) -> String {
         role: NodeRole::Manager,
         node_id: NodeId::from_number(2),
     };
-    root.issue(
-        &key.csr_pem().unwrap(),
-        &subject,
-        Duration::from_secs(9 * 3600),
-        NOW,
-    )
-    .unwrap()
+    root.issue(&key.csr_pem().unwrap(), &subject, Duration::from_secs(9 * 3600), NOW).unwrap()
 }
 
 fn bundle(roots: &[&RootCa]) -> RootBundle {
-    let pem: Vec<u8> = roots
-        .iter()
-        .flat_map(|root| root.bundle().pem().to_vec())
-        .collect();
+    let pem: Vec<u8> = roots.iter().flat_map(|root| root.bundle().pem().to_vec()).collect();
     RootBundle::from_pem(pem).unwrap()
 }
 
@@ -53,24 +44,15 @@ fn renewal_time_is_between_50_and_80_percent_of_lifetime() {
     // Valid for ten hours, starting one hour before it was issued.
     let after_issue = |random| identity.renew_at(random).since(NOW);
     assert_eq!(after_issue(0), Duration::from_secs(9 * 3600 / 2));
-    assert_eq!(
-        after_issue(u32::MAX),
-        Duration::from_secs(9 * 3600 * 8 / 10)
-    );
+    assert_eq!(after_issue(u32::MAX), Duration::from_secs(9 * 3600 * 8 / 10));
     assert!(
-        after_issue(u32::MAX / 2)
-            .abs_diff(Duration::from_secs(9 * 3600 * 65 / 100))
-            .as_secs()
-            < 2
+        after_issue(u32::MAX / 2).abs_diff(Duration::from_secs(9 * 3600 * 65 / 100)).as_secs() < 2
     );
 }
 
 #[test]
 fn mismatched_parts_are_rejected() {
-    let (root, other_root) = (
-        RootCa::generate(NOW).unwrap(),
-        RootCa::generate(NOW).unwrap(),
-    );
+    let (root, other_root) = (RootCa::generate(NOW).unwrap(), RootCa::generate(NOW).unwrap());
     let key = PrivateKey::generate().unwrap();
     let chain = issue(&root, &key);
     let new = |chain: &str, roots| {
@@ -79,29 +61,16 @@ fn mismatched_parts_are_rejected() {
     };
     let error = new(&chain, bundle(&[&other_root])).unwrap_err();
     assert!(matches!(error, Error::Untrusted(_)), "{error}");
-    let error = new(
-        &issue(&root, &PrivateKey::generate().unwrap()),
-        bundle(&[&root]),
-    )
-    .unwrap_err();
+    let error = new(&issue(&root, &PrivateKey::generate().unwrap()), bundle(&[&root])).unwrap_err();
     assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
     let root_pem = std::str::from_utf8(root.bundle().pem()).unwrap();
-    for bad in [
-        "",
-        "nonsense",
-        &chain[..chain.len() / 2],
-        root_pem,
-        &chain.repeat(5),
-    ] {
+    for bad in ["", "nonsense", &chain[..chain.len() / 2], root_pem, &chain.repeat(5)] {
         new(bad, bundle(&[&root])).unwrap_err();
     }
     let both = new(&chain, bundle(&[&other_root, &root])).unwrap();
     assert_eq!(both.roots().roots(), 2);
     both.with_roots(bundle(&[&root])).unwrap();
-    assert!(matches!(
-        both.with_roots(bundle(&[&other_root])),
-        Err(Error::Untrusted(_))
-    ));
+    assert!(matches!(both.with_roots(bundle(&[&other_root])), Err(Error::Untrusted(_))));
 }
 
 #[test]
@@ -109,13 +78,7 @@ fn bundle_accepts_only_root_certificates() {
     let root = RootCa::generate(NOW).unwrap();
     let leaf = issue(&root, &PrivateKey::generate().unwrap());
     let many = root.bundle().pem().repeat(9);
-    for bad in [
-        &b""[..],
-        b"nonsense",
-        leaf.as_bytes(),
-        &many,
-        &vec![b'x'; 70_000],
-    ] {
+    for bad in [&b""[..], b"nonsense", leaf.as_bytes(), &many, &vec![b'x'; 70_000]] {
         assert!(RootBundle::from_pem(bad).is_err());
     }
     let commented = [b"# our root\n", root.bundle().pem()].concat();

@@ -126,10 +126,7 @@ fn seal(
 fn open(cipher: &XChaCha20Poly1305, aad: &[u8], text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let sealed = STANDARD.decode(text).ok()?;
     let (nonce, msg) = sealed.split_at_checked(NONCE_BYTES)?;
-    cipher
-        .decrypt(XNonce::from_slice(nonce), Payload { msg, aad })
-        .ok()
-        .map(Zeroizing::new)
+    cipher.decrypt(XNonce::from_slice(nonce), Payload { msg, aad }).ok().map(Zeroizing::new)
 }
 
 #[cfg(test)]
@@ -163,11 +160,7 @@ mod tests {
         assert!(text.contains("BEGIN ENCRYPTED PRIVATE KEY"));
         assert!(PrivateKey::from_pem(&read.key_pem()).is_err());
         assert_eq!(read.unlock(&key).unwrap(), file);
-        assert_ne!(
-            file.lock(&key).unwrap().to_text(),
-            text,
-            "a nonce was reused"
-        );
+        assert_ne!(file.lock(&key).unwrap().to_text(), text, "a nonce was reused");
         assert!(matches!(locked.lock(&key), Err(KeyFileError::Locked)));
         assert!(matches!(file.unlock(&key), Err(KeyFileError::NotLocked)));
     }

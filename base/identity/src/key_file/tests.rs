@@ -30,13 +30,7 @@ fn headers_survive_roundtrip_and_key_replacement() {
     assert_eq!(read.header("note"), Some("kept as it is"));
 
     read.set_raft_dek_pending(None);
-    assert_eq!(
-        KeyFile::parse(&read.to_text())
-            .unwrap()
-            .raft_dek_pending()
-            .unwrap(),
-        None
-    );
+    assert_eq!(KeyFile::parse(&read.to_text()).unwrap().raft_dek_pending().unwrap(), None);
 }
 
 #[test]
@@ -60,16 +54,8 @@ fn damaged_files_are_rejected() {
         for header in [RAFT_DEK, KEK_VERSION] {
             file.put(header, Some(Zeroizing::new(value.to_owned())));
         }
-        assert!(matches!(
-            file.raft_dek(),
-            Err(KeyFileError::DataKey { header: RAFT_DEK })
-        ));
-        assert!(matches!(
-            file.kek_version(),
-            Err(KeyFileError::Number {
-                header: KEK_VERSION
-            })
-        ));
+        assert!(matches!(file.raft_dek(), Err(KeyFileError::DataKey { header: RAFT_DEK })));
+        assert!(matches!(file.kek_version(), Err(KeyFileError::Number { header: KEK_VERSION })));
     }
 }
 
@@ -78,8 +64,5 @@ fn debug_output_omits_keys() {
     let mut file = key_file();
     file.set_raft_dek(Some(&DataKey::new([1; 32])));
     let shown = format!("{file:?} {:?}", DataKey::new([1; 32]));
-    assert!(
-        !shown.contains("AQEB") && !shown.contains("1, 1"),
-        "{shown}"
-    );
+    assert!(!shown.contains("AQEB") && !shown.contains("1, 1"), "{shown}");
 }

@@ -32,10 +32,7 @@ impl RootCa {
         params.distinguished_name = DistinguishedName::new();
         for (kind, value) in [
             (DnType::OrganizationName, subject.cluster_id.to_string()),
-            (
-                DnType::OrganizationalUnitName,
-                client_unit(subject.role).to_owned(),
-            ),
+            (DnType::OrganizationalUnitName, client_unit(subject.role).to_owned()),
             (DnType::CommonName, subject.client_id.to_string()),
         ] {
             params.distinguished_name.push(kind, value);
@@ -46,9 +43,7 @@ impl RootCa {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.serial_number = Some(random_serial()?);
         (params.not_before, params.not_after) = validity_period(now, validity, self.not_after);
-        let cert = params
-            .signed_by(&public_key, &self.issuer)
-            .map_err(Error::Sign)?;
+        let cert = params.signed_by(&public_key, &self.issuer).map_err(Error::Sign)?;
         Ok(cert.pem())
     }
 }

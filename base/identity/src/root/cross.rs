@@ -24,10 +24,7 @@ pub fn check_next_root(cert_pem: &str, key_pem: &str, now: Timestamp) -> Result<
     let refuse = |why: String| Error::Certificate { what: ROOT, why };
     let certs = certificates(ROOT, cert_pem.as_bytes())?;
     let [der] = certs.as_slice() else {
-        return Err(refuse(format!(
-            "expected a single certificate, found {}",
-            certs.len()
-        )));
+        return Err(refuse(format!("expected a single certificate, found {}", certs.len())));
     };
     let authority = parse_authority(der)?;
     let cert = parse(der).map_err(refuse)?;
@@ -41,10 +38,7 @@ pub fn check_next_root(cert_pem: &str, key_pem: &str, now: Timestamp) -> Result<
         )));
     }
     if cert.validity().not_before.timestamp() > i64::try_from(now.0 / 1_000_000_000).unwrap_or(0) {
-        return Err(refuse(format!(
-            "it is not valid before {}",
-            cert.validity().not_before
-        )));
+        return Err(refuse(format!("it is not valid before {}", cert.validity().not_before)));
     }
     if !key_pem.is_empty() {
         let key = PrivateKey::from_pem(key_pem)?;
@@ -110,9 +104,7 @@ fn name_of(cert: &X509Certificate<'_>) -> Result<DistinguishedName, String> {
             .iter()
             .ok_or("failed to parse an attribute of its name")?
             .collect();
-        let text = attribute
-            .as_str()
-            .map_err(|error| format!("its name is not text: {error}"))?;
+        let text = attribute.as_str().map_err(|error| format!("its name is not text: {error}"))?;
         let unfit = |_| format!("its name contains {text:?}, which is invalid for its string type");
         let value = match attribute.attr_value().tag() {
             Tag::PrintableString => DnValue::PrintableString(text.try_into().map_err(unfit)?),

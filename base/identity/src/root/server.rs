@@ -35,9 +35,7 @@ impl RootCa {
         let key = PrivateKey::generate()?;
         let mut params = CertificateParams::new(names).map_err(Error::Sign)?;
         params.distinguished_name = DistinguishedName::new();
-        params
-            .distinguished_name
-            .push(DnType::CommonName, "swarm-server");
+        params.distinguished_name.push(DnType::CommonName, "swarm-server");
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

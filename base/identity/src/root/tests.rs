@@ -15,11 +15,7 @@ const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
 const HOUR_S: i64 = 3600;
 
 fn subject(role: NodeRole) -> Subject {
-    Subject {
-        cluster_id: ClusterId::from_number(11),
-        role,
-        node_id: NodeId::from_number(22),
-    }
+    Subject { cluster_id: ClusterId::from_number(11), role, node_id: NodeId::from_number(22) }
 }
 
 fn now_s() -> i64 {
@@ -102,16 +98,9 @@ fn expected(role: NodeRole, validity_s: i64) -> Fields {
         is_ca: false,
         // Authority key ID, names, key usage, extended key usage, subject key ID, basic
         // constraints.
-        extensions: [
-            "2.5.29.35",
-            "2.5.29.17",
-            "2.5.29.15",
-            "2.5.29.37",
-            "2.5.29.14",
-            "2.5.29.19",
-        ]
-        .map(str::to_owned)
-        .into(),
+        extensions: ["2.5.29.35", "2.5.29.17", "2.5.29.15", "2.5.29.37", "2.5.29.14", "2.5.29.19"]
+            .map(str::to_owned)
+            .into(),
     }
 }
 
@@ -123,10 +112,7 @@ fn issue(root: &RootCa, csr: &str, role: NodeRole) -> Result<String, Error> {
 fn root_is_valid_for_twenty_years_and_only_signs() {
     let root = RootCa::generate(NOW).unwrap();
     let fields = fields(&root.bundle().certs()[0]);
-    assert_eq!(
-        (fields.subject.as_str(), fields.issuer.as_str()),
-        ("CN=swarm-ca", "CN=swarm-ca")
-    );
+    assert_eq!((fields.subject.as_str(), fields.issuer.as_str()), ("CN=swarm-ca", "CN=swarm-ca"));
     assert_eq!(fields.not_before, now_s() - HOUR_S);
     assert_eq!(fields.not_after, now_s() + 630_720_000);
     assert_eq!(fields.key_usage, "Key Cert Sign, CRL Sign");
@@ -145,13 +131,7 @@ fn node_certificate_has_expected_fields() {
     }
     let one = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
     let other = der_of(&issue(&root, &csr, NodeRole::Worker).unwrap());
-    let serial = |der: &[u8]| {
-        X509Certificate::from_der(der)
-            .unwrap()
-            .1
-            .raw_serial()
-            .to_vec()
-    };
+    let serial = |der: &[u8]| X509Certificate::from_der(der).unwrap().1.raw_serial().to_vec();
     assert_ne!(serial(&one), serial(&other));
 }
 
@@ -161,9 +141,7 @@ fn validity_is_limited_by_root() {
     let csr = PrivateKey::generate().unwrap().csr_pem().unwrap();
     let end_after_s = |validity_s: u64| {
         let validity = Duration::from_secs(validity_s);
-        let chain = root
-            .issue(&csr, &subject(NodeRole::Worker), validity, NOW)
-            .unwrap();
+        let chain = root.issue(&csr, &subject(NodeRole::Worker), validity, NOW).unwrap();
         fields(&der_of(&chain)).not_after - now_s()
     };
     for (requested_s, expected_s) in [
@@ -184,17 +162,9 @@ fn validity_below_minimum_uses_default() {
         (Duration::ZERO, NODE_VALIDITY_MIN, hours(2160)),
         (Duration::from_secs(3599), NODE_VALIDITY_MIN, hours(2160)),
         (hours(1), NODE_VALIDITY_MIN, hours(1)),
-        (
-            Duration::from_secs(5),
-            Duration::from_secs(5),
-            Duration::from_secs(5),
-        ),
+        (Duration::from_secs(5), Duration::from_secs(5), Duration::from_secs(5)),
     ] {
-        assert_eq!(
-            effective_validity(duration, min),
-            effective,
-            "{duration:?} {min:?}"
-        );
+        assert_eq!(effective_validity(duration, min), effective, "{duration:?} {min:?}");
     }
 }
 
@@ -210,31 +180,18 @@ fn requested_fields_are_ignored() {
     ])
     .unwrap();
     requested.distinguished_name = DistinguishedName::new();
-    requested
-        .distinguished_name
-        .push(DnType::OrganizationName, "another organization");
-    requested
-        .distinguished_name
-        .push(DnType::OrganizationalUnitName, "swarm-manager");
-    requested
-        .distinguished_name
-        .push(DnType::CommonName, NodeId::from_number(99).to_string());
+    requested.distinguished_name.push(DnType::OrganizationName, "another organization");
+    requested.distinguished_name.push(DnType::OrganizationalUnitName, "swarm-manager");
+    requested.distinguished_name.push(DnType::CommonName, NodeId::from_number(99).to_string());
     requested.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     requested.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    requested.extended_key_usages = vec![
-        ExtendedKeyUsagePurpose::Any,
-        ExtendedKeyUsagePurpose::CodeSigning,
-    ];
-    requested.custom_extensions = vec![CustomExtension::from_oid_content(
-        &[1, 3, 6, 1, 4, 1, 99_999, 1],
-        vec![5, 0],
-    )];
+    requested.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::Any, ExtendedKeyUsagePurpose::CodeSigning];
+    requested.custom_extensions =
+        vec![CustomExtension::from_oid_content(&[1, 3, 6, 1, 4, 1, 99_999, 1], vec![5, 0])];
     let csr = requested.serialize_request(&key).unwrap().pem().unwrap();
     let chain = issue(&root, &csr, NodeRole::Worker).unwrap();
-    assert_eq!(
-        fields(&der_of(&chain)),
-        expected(NodeRole::Worker, 90 * 24 * HOUR_S)
-    );
+    assert_eq!(fields(&der_of(&chain)), expected(NodeRole::Worker, 90 * 24 * HOUR_S));
 }
 
 #[test]
@@ -242,11 +199,7 @@ fn invalid_requests_are_rejected() {
     let root = RootCa::generate(NOW).unwrap();
     let request = |alg| {
         let key = KeyPair::generate_for(alg).unwrap();
-        CertificateParams::default()
-            .serialize_request(&key)
-            .unwrap()
-            .pem()
-            .unwrap()
+        CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap()
     };
     let good = PrivateKey::generate().unwrap().csr_pem().unwrap();
     let der = der_of(&good);
@@ -256,24 +209,12 @@ fn invalid_requests_are_rejected() {
     let mixed = [&der[..der.len() - 70], &other[other.len() - 70..]].concat();
     let trailing = [&der[..], &[0]].concat();
     let cases = [
-        (
-            "P-384",
-            request(&rcgen::PKCS_ECDSA_P384_SHA384),
-            "not ECDSA P-256",
-        ),
+        ("P-384", request(&rcgen::PKCS_ECDSA_P384_SHA384), "not ECDSA P-256"),
         ("Ed25519", request(&rcgen::PKCS_ED25519), "not ECDSA P-256"),
         ("another signature", csr(mixed), "not signed by its own key"),
         ("trailing bytes", csr(trailing), "trailing bytes"),
-        (
-            "cut off",
-            csr(der[..der.len() - 10].to_vec()),
-            "failed to parse",
-        ),
-        (
-            "a key",
-            PrivateKey::generate().unwrap().to_pem().to_string(),
-            "is a PRIVATE KEY",
-        ),
+        ("cut off", csr(der[..der.len() - 10].to_vec()), "failed to parse"),
+        ("a key", PrivateKey::generate().unwrap().to_pem().to_string(), "is a PRIVATE KEY"),
         ("nothing", String::new(), "invalid certificate request"),
         ("too long", "x".repeat(CSR_LEN_MAX + 1), "longer than"),
     ];
@@ -297,19 +238,13 @@ fn root_roundtrips_as_pem() {
     let other = RootCa::generate(NOW).unwrap();
     let error = RootCa::from_pem(text, &other.key_pem()).unwrap_err();
     assert!(matches!(error, Error::KeyMismatch { .. }), "{error}");
-    let two = format!(
-        "{text}{}",
-        std::str::from_utf8(other.bundle().pem()).unwrap()
-    );
+    let two = format!("{text}{}", std::str::from_utf8(other.bundle().pem()).unwrap());
     let error = RootCa::from_pem(&two, &root.key_pem()).unwrap_err();
     assert!(error.to_string().contains("found 2"), "{error}");
     let leaf_key = PrivateKey::generate().unwrap();
     let leaf = issue(&root, &leaf_key.csr_pem().unwrap(), NodeRole::Manager).unwrap();
     let error = RootCa::from_pem(&leaf, &leaf_key.to_pem()).unwrap_err();
-    assert!(
-        error.to_string().contains("not a CA certificate"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("not a CA certificate"), "{error}");
 }
 
 #[test]
@@ -342,16 +277,11 @@ fn openssl_verifies_issued_certificates() {
             .output()
             .unwrap();
         let words = [output.stdout, output.stderr].concat();
-        (
-            output.status.success(),
-            String::from_utf8_lossy(&words).into_owned(),
-        )
+        (output.status.success(), String::from_utf8_lossy(&words).into_owned())
     };
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let csr = PrivateKey::generate().unwrap().csr_pem().unwrap();
-        let chain = root
-            .issue(&csr, &subject(role), NODE_VALIDITY_DEFAULT, now)
-            .unwrap();
+        let chain = root.issue(&csr, &subject(role), NODE_VALIDITY_DEFAULT, now).unwrap();
         std::fs::write(&leaf_file, chain).unwrap();
         for purpose in ["sslserver", "sslclient"] {
             let (is_good, words) = verify(&root_file, purpose);

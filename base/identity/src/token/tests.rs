@@ -32,10 +32,7 @@ fn token_has_swarm_format() {
 
 #[test]
 fn out_of_range_numbers_are_rejected() {
-    let largest = JoinToken {
-        digest: [0xff; 32],
-        secret: Zeroizing::new([0xff; 16]),
-    };
+    let largest = JoinToken { digest: [0xff; 32], secret: Zeroizing::new([0xff; 16]) };
     let text = largest.reveal().to_string();
     assert_eq!(text.parse::<JoinToken>(), Ok(largest));
     let z50 = "z".repeat(DIGEST_LEN);
@@ -63,14 +60,8 @@ fn prefix_errors_are_precise() {
         (format!("swmtkn-1-{digest}-{secret}"), WrongPrefix),
         (format!(" SWMTKN-1-{digest}-{secret}"), WrongPrefix),
         ("SWMKEY-1-abc".into(), UnlockKey),
-        (
-            format!("SWMTKN-2-1-{digest}-{secret}"),
-            UnsupportedVersion("2".into()),
-        ),
-        (
-            format!("SWMTKN-{digest}-{secret}"),
-            UnsupportedVersion("aaaaaaaa".into()),
-        ),
+        (format!("SWMTKN-2-1-{digest}-{secret}"), UnsupportedVersion("2".into())),
+        (format!("SWMTKN-{digest}-{secret}"), UnsupportedVersion("aaaaaaaa".into())),
         ("SWM".into(), Truncated { found: 3 }),
         ("SWMTKN".into(), Truncated { found: 6 }),
         ("SWMTKN-".into(), Truncated { found: 7 }),
@@ -86,50 +77,19 @@ fn digest_and_secret_errors_are_precise() {
     assert_errors(vec![
         (format!("SWMTKN-1-{digest}"), Truncated { found: 59 }),
         (format!("SWMTKN-1-{digest}-"), Truncated { found: 60 }),
-        (
-            format!("SWMTKN-1-{digest}-{}", &secret[1..]),
-            Truncated { found: 84 },
-        ),
-        (
-            format!("SWMTKN-1-{digest}-{secret}c"),
-            TooLong { found: 86 },
-        ),
-        (
-            format!("SWMTKN-1-{digest}-{secret}\n"),
-            BadCharacter {
-                at: 86,
-                found: '\n',
-            },
-        ),
-        (
-            format!("SWMTKN-1-A{}-{secret}", &digest[1..]),
-            BadCharacter { at: 10, found: 'A' },
-        ),
-        (
-            format!("SWMTKN-1-{digest}-é{}", &secret[1..]),
-            BadCharacter {
-                at: 61, found: 'é'
-            },
-        ),
-        (
-            format!("SWMTKN-1-{digest}-b-{}", &secret[2..]),
-            BadCharacter { at: 62, found: '-' },
-        ),
+        (format!("SWMTKN-1-{digest}-{}", &secret[1..]), Truncated { found: 84 }),
+        (format!("SWMTKN-1-{digest}-{secret}c"), TooLong { found: 86 }),
+        (format!("SWMTKN-1-{digest}-{secret}\n"), BadCharacter { at: 86, found: '\n' }),
+        (format!("SWMTKN-1-A{}-{secret}", &digest[1..]), BadCharacter { at: 10, found: 'A' }),
+        (format!("SWMTKN-1-{digest}-é{}", &secret[1..]), BadCharacter { at: 61, found: 'é' }),
+        (format!("SWMTKN-1-{digest}-b-{}", &secret[2..]), BadCharacter { at: 62, found: '-' }),
         (
             format!("SWMTKN-1-{}-{secret}", &digest[1..]),
-            PartLength {
-                part: "digest",
-                found: 49,
-                expected: 50,
-            },
+            PartLength { part: "digest", found: 49, expected: 50 },
         ),
         (
             format!("SWMTKN-1-{digest}{secret}"),
-            PartLength {
-                part: "digest",
-                found: 75,
-                expected: 50,
-            },
+            PartLength { part: "digest", found: 75, expected: 50 },
         ),
     ]);
 }

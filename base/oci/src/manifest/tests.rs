@@ -32,11 +32,7 @@ fn the_media_type_and_the_fields_must_agree() {
     ];
     for (document, media_type, is_valid) in table {
         let parsed = parse(document, media_type);
-        assert_eq!(
-            parsed.is_ok(),
-            is_valid,
-            "{media_type} {document} {parsed:?}"
-        );
+        assert_eq!(parsed.is_ok(), is_valid, "{media_type} {document} {parsed:?}");
     }
 }
 
@@ -88,10 +84,7 @@ fn entries_with_other_digests_are_skipped() {
     };
     assert_eq!(index.manifests.len(), 1);
     for invalid in ["sha256:0", "0"] {
-        assert!(
-            matches!(parse(invalid), Err(Error::Json { .. })),
-            "{invalid}"
-        );
+        assert!(matches!(parse(invalid), Err(Error::Json { .. })), "{invalid}");
     }
 }
 
@@ -100,16 +93,8 @@ fn artifacts_are_not_images() {
     let layer = "application/vnd.oci.image.layer.v1.tar+gzip";
     let table = [
         (OCI_CONFIG, layer, true),
-        (
-            "application/octet-stream",
-            "application/vnd.docker.image.rootfs.diff.tar.gzip",
-            true,
-        ),
-        (
-            OCI_CONFIG,
-            "application/vnd.oci.image.layer.v1.tar+lz4",
-            false,
-        ),
+        ("application/octet-stream", "application/vnd.docker.image.rootfs.diff.tar.gzip", true),
+        (OCI_CONFIG, "application/vnd.oci.image.layer.v1.tar+lz4", false),
         ("application/vnd.oci.empty.v1+json", layer, false),
         ("application/vnd.cncf.helm.config.v1+json", layer, false),
     ];

@@ -41,10 +41,7 @@ impl Access {
     }
 
     pub(crate) fn push(image: &Reference, credentials: Option<&Credentials>) -> Self {
-        Self {
-            is_push: true,
-            ..Self::pull(image, credentials)
-        }
+        Self { is_push: true, ..Self::pull(image, credentials) }
     }
 
     pub(crate) fn search(registry: &str, credentials: Option<&Credentials>) -> Self {
@@ -116,22 +113,14 @@ impl Access {
         let registry = registry.to_owned();
         match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if self.repository.is_empty() => {
-                Error::InvalidCredentials {
-                    subject,
-                    registry,
-                    reason,
-                }
+                Error::InvalidCredentials { subject, registry, reason }
             }
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Error::Denied {
                 action: if self.is_push { "push" } else { "pull" },
                 subject,
                 reason,
             },
-            StatusCode::NOT_FOUND => Error::NotFound {
-                subject,
-                registry,
-                reason,
-            },
+            StatusCode::NOT_FOUND => Error::NotFound { subject, registry, reason },
             status => self.unexpected(&registry, status, reason),
         }
     }
@@ -177,12 +166,8 @@ pub(crate) fn explain(status: StatusCode, content: &[u8]) -> String {
     let value: Value = serde_json::from_slice(content).unwrap_or_default();
     let error = value.pointer("/errors/0").unwrap_or(&value);
     let text = |name: &str| error.get(name)?.as_str().filter(|text| !text.is_empty());
-    let code = text("code")
-        .or(text("error"))
-        .map(|code| code.to_lowercase().replace('_', " "));
-    let message = text("message")
-        .or(text("error_description"))
-        .or(text("details"));
+    let code = text("code").or(text("error")).map(|code| code.to_lowercase().replace('_', " "));
+    let message = text("message").or(text("error_description")).or(text("details"));
     let reason = match (code, message) {
         (Some(code), Some(message)) if !message.to_lowercase().starts_with(&code) => {
             format!("{code}: {message}")
@@ -215,14 +200,8 @@ mod tests {
         for (content, expected) in [
             (denied, "denied: not for you"),
             (unknown, "manifest unknown"),
-            (
-                r#"{"message":"toomanyrequests: wait"}"#,
-                "toomanyrequests: wait",
-            ),
-            (
-                r#"{"details":"incorrect username or password"}"#,
-                "incorrect username or password",
-            ),
+            (r#"{"message":"toomanyrequests: wait"}"#, "toomanyrequests: wait"),
+            (r#"{"details":"incorrect username or password"}"#, "incorrect username or password"),
             (r#"{"errors":[]}"#, "403 Forbidden"),
             ("  <html>sign in</html>", "403 Forbidden"),
             ("", "403 Forbidden"),

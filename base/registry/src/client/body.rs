@@ -53,9 +53,7 @@ impl Content {
     pub(crate) fn body(&self) -> Body {
         match self {
             Self::Empty => Empty::new().map_err(|e| match e {}).boxed_unsync(),
-            Self::Bytes(bytes) => Full::new(bytes.clone())
-                .map_err(|e| match e {})
-                .boxed_unsync(),
+            Self::Bytes(bytes) => Full::new(bytes.clone()).map_err(|e| match e {}).boxed_unsync(),
             Self::File(file) => StreamBody::new(file.clone().frames()).boxed_unsync(),
         }
     }
@@ -74,11 +72,7 @@ impl Content {
         let mut sent = file.sent.subscribe();
         loop {
             let is_complete = *sent.borrow_and_update() == file.size;
-            let limit = if is_complete {
-                limits.store
-            } else {
-                limits.idle
-            };
+            let limit = if is_complete { limits.store } else { limits.idle };
             let progress = async {
                 // The sender lives as long as `self`.
                 if sent.changed().await.is_err() {
@@ -113,9 +107,7 @@ impl FileContent {
                 hasher.update(&bytes);
                 // Some registries store a blob without comparing its digest.
                 if sent == content.size && hasher.clone().finish().0 != content.digest {
-                    return Err(io::Error::other(
-                        "the file does not have the expected digest",
-                    ));
+                    return Err(io::Error::other("the file does not have the expected digest"));
                 }
                 content.sent.send_replace(sent);
                 Ok(Some((Frame::data(bytes), (Some(file), hasher, sent))))

@@ -29,12 +29,8 @@ impl Challenge {
         let schemes: Vec<_> = values.flat_map(parse).collect();
         let bearer = schemes.iter().find_map(|(scheme, parameters)| {
             let get = |name: &str| {
-                let found = parameters
-                    .iter()
-                    .find(|(key, _)| key.eq_ignore_ascii_case(name));
-                found
-                    .map(|(_, value)| value.clone())
-                    .filter(|value| !value.is_empty())
+                let found = parameters.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+                found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
             };
             let realm = get("realm").filter(|_| scheme.eq_ignore_ascii_case("bearer"))?;
             Some(Self::Bearer(Bearer {
@@ -111,9 +107,7 @@ mod tests {
     use super::*;
 
     fn select(values: &[&str]) -> Option<Challenge> {
-        let values = values
-            .iter()
-            .map(|value| (WWW_AUTHENTICATE, value.parse().expect("valid")));
+        let values = values.iter().map(|value| (WWW_AUTHENTICATE, value.parse().expect("valid")));
         Challenge::select(&values.collect())
     }
 
@@ -129,15 +123,9 @@ mod tests {
     fn challenges_of_real_registries_are_understood() {
         let hub = r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io""#;
         let token = "https://auth.docker.io/token";
-        assert_eq!(
-            select(&[hub]),
-            bearer(token, Some("registry.docker.io"), "")
-        );
+        assert_eq!(select(&[hub]), bearer(token, Some("registry.docker.io"), ""));
         let google = r#"Bearer realm="https://gcr.io/v2/token",service=gcr.io"#;
-        assert_eq!(
-            select(&[google]),
-            bearer("https://gcr.io/v2/token", Some("gcr.io"), "")
-        );
+        assert_eq!(select(&[google]), bearer("https://gcr.io/v2/token", Some("gcr.io"), ""));
         let nexus = r#"BASIC realm="Sonatype Nexus Repository Manager""#;
         assert_eq!(select(&[nexus]), Some(Challenge::Basic));
     }
@@ -156,13 +144,7 @@ mod tests {
     fn deviations_are_tolerated() {
         let found = bearer(r#"https://a/"t"#, Some("s"), "");
         assert_eq!(select(&[r#"Bearer service=s,realm="https://a/\"t"#]), found);
-        for nothing in [
-            "",
-            "Negotiate abc==",
-            "Bearer service=x",
-            r#"realm="x""#,
-            "=,=",
-        ] {
+        for nothing in ["", "Negotiate abc==", "Bearer service=x", r#"realm="x""#, "=,="] {
             assert_eq!(select(&[nothing]), None, "{nothing}");
         }
     }

@@ -41,9 +41,7 @@ impl Zone {
         ];
         let ip = ip.to_canonical();
         let is_in = |networks: &[(IpAddr, u32)]| {
-            networks
-                .iter()
-                .any(|(network, len)| contains(*network, *len, ip))
+            networks.iter().any(|(network, len)| contains(*network, *len, ip))
         };
         if is_in(&HOST) {
             Self::Host
@@ -124,12 +122,7 @@ impl Connector {
         system_tls: Tls,
         insecure_advice: fn(&str) -> String,
     ) -> Self {
-        Self {
-            proxies,
-            system_tls,
-            insecure_advice,
-            plain: Mutex::default(),
-        }
+        Self { proxies, system_tls, insecure_advice, plain: Mutex::default() }
     }
 
     /// Connects to a server.
@@ -159,20 +152,11 @@ impl Connector {
                     return Err(failure);
                 }
                 Ok(stream) => {
-                    return Ok(Connected {
-                        stream,
-                        origin: to.clone(),
-                        zone,
-                        forwarder: None,
-                    });
+                    return Ok(Connected { stream, origin: to.clone(), zone, forwarder: None });
                 }
             }
         }
-        let origin = if to.https {
-            to.without_tls()
-        } else {
-            to.clone()
-        };
+        let origin = if to.https { to.without_tls() } else { to.clone() };
         let (stream, forwarder) = match self.open(&route, &origin).await {
             Ok(opened) => opened,
             Err(failure) => return Err(tls_failure.unwrap_or(failure)),
@@ -180,12 +164,7 @@ impl Connector {
         if to.https {
             self.plain().insert(to.clone());
         }
-        Ok(Connected {
-            stream,
-            origin,
-            zone,
-            forwarder,
-        })
+        Ok(Connected { stream, origin, zone, forwarder })
     }
 
     /// Forgets that a registry uses plain HTTP, because a request failed.
@@ -279,9 +258,7 @@ async fn encrypt(
     tls: &Tls,
     is_loopback: bool,
 ) -> Result<Box<dyn Io>, Failure> {
-    let config = tls
-        .config(is_loopback)
-        .map_err(|e| Failure::permanent(e.to_string()))?;
+    let config = tls.config(is_loopback).map_err(|e| Failure::permanent(e.to_string()))?;
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| Failure::permanent(format!("`{host}` is not a host name")))?;
     let stream = TlsConnector::from(config).connect(name, stream).await;

@@ -34,11 +34,7 @@ impl Client {
     ) -> Result<Descriptor, Error> {
         let digest = image.digest().map(str::parse).transpose()?;
         let access = Access::pull(image, credentials);
-        let purpose = if digest.is_some() {
-            Purpose::Pull
-        } else {
-            Purpose::Resolve
-        };
+        let purpose = if digest.is_some() { Purpose::Pull } else { Purpose::Resolve };
         let name = image.digest().or(image.tag()).unwrap_or("latest");
         let mut sources = self.sources(&access, purpose)?;
         loop {
@@ -58,8 +54,7 @@ impl Client {
     ) -> Result<Vec<u8>, Error> {
         let object = format!("manifests/{}", descriptor.digest);
         let access = Access::pull(image, credentials);
-        self.content(&access, &object, descriptor.digest, MANIFEST)
-            .await
+        self.content(&access, &object, descriptor.digest, MANIFEST).await
     }
 
     /// Gets the verified bytes of a small blob of at most 8 MiB, such as a configuration.
@@ -71,12 +66,8 @@ impl Client {
     ) -> Result<Vec<u8>, Error> {
         let object = format!("blobs/{}", descriptor.digest);
         let access = Access::pull(image, credentials);
-        let limit = Limit {
-            what: "the configuration",
-            len: descriptor.size.min(DOCUMENT_LEN_MAX),
-        };
-        self.content(&access, &object, descriptor.digest, limit)
-            .await
+        let limit = Limit { what: "the configuration", len: descriptor.size.min(DOCUMENT_LEN_MAX) };
+        self.content(&access, &object, descriptor.digest, limit).await
     }
 
     /// Whether the registry itself has a blob.
@@ -119,9 +110,7 @@ impl Client {
         digest: Option<Digest>,
     ) -> Result<Descriptor, Error> {
         let url = host.object(&access.repository, &format!("manifests/{name}"));
-        let response = self
-            .send(host, access, &manifest_request(Method::HEAD, &url))
-            .await?;
+        let response = self.send(host, access, &manifest_request(Method::HEAD, &url)).await?;
         if let Some(descriptor) = described(&response, digest) {
             return Ok(descriptor);
         }
@@ -162,10 +151,7 @@ impl Client {
     ) -> Result<Vec<u8>, Error> {
         let mut sources = self.sources(access, Purpose::Pull)?;
         loop {
-            match self
-                .content_at(sources.host(), access, object, digest, limit)
-                .await
-            {
+            match self.content_at(sources.host(), access, object, digest, limit).await {
                 Ok(content) => return Ok(content),
                 Err(error) => sources.after(error).await?,
             }
@@ -184,10 +170,7 @@ impl Client {
         let request = if object.starts_with("manifests/") {
             manifest_request(Method::GET, &url)
         } else {
-            Request {
-                is_blob: true,
-                ..Request::new(Method::GET, url)
-            }
+            Request { is_blob: true, ..Request::new(Method::GET, url) }
         };
         let response = self.send(host, access, &request).await?;
         let response = access.check(host, response).await?;
@@ -204,16 +187,11 @@ struct Limit {
     len: u64,
 }
 
-const MANIFEST: Limit = Limit {
-    what: "the manifest",
-    len: MANIFEST_LEN_MAX,
-};
+const MANIFEST: Limit = Limit { what: "the manifest", len: MANIFEST_LEN_MAX };
 
 fn manifest_request(method: Method, url: &Url) -> Request {
     let mut request = Request::new(method, url.clone());
-    request
-        .headers
-        .insert(ACCEPT, HeaderValue::from_static(ACCEPTED));
+    request.headers.insert(ACCEPT, HeaderValue::from_static(ACCEPTED));
     request
 }
 
@@ -261,13 +239,7 @@ fn described(response: &Response, expected: Option<Digest>) -> Option<Descriptor
 }
 
 fn descriptor(media_type: String, digest: Digest, size: u64) -> Descriptor {
-    Descriptor {
-        media_type,
-        digest,
-        size,
-        platform: None,
-        annotations: Default::default(),
-    }
+    Descriptor { media_type, digest, size, platform: None, annotations: Default::default() }
 }
 
 /// The media type without parameters. Types that do not say more than "a document" are omitted.

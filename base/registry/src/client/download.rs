@@ -107,10 +107,7 @@ impl Download {
         let interrupted = |failure| self.access.unreachable(&name, failure);
         let chunk = transfer.response.chunk().await.map_err(interrupted)?;
         let Some(mut bytes) = chunk else {
-            let reason = format!(
-                "the transfer ended after {} of {} bytes",
-                self.offset, self.size
-            );
+            let reason = format!("the transfer ended after {} of {} bytes", self.offset, self.size);
             return Err(interrupted(super::failure::Failure::temporary(reason)));
         };
         let skipped = transfer.skip.min(bytes.len() as u64);
@@ -149,10 +146,7 @@ struct BlobRequest<'a> {
 impl BlobRequest<'_> {
     async fn open(&self, client: &Client, host: &Host) -> Result<Transfer, Error> {
         let url = host.object(&self.access.repository, &format!("blobs/{}", self.digest));
-        let mut request = Request {
-            is_blob: true,
-            ..Request::new(Method::GET, url)
-        };
+        let mut request = Request { is_blob: true, ..Request::new(Method::GET, url) };
         if self.offset > 0 {
             request.headers.insert(RANGE, range_from(self.offset));
             let response = client.send(host, self.access, &request).await?;
@@ -220,14 +214,9 @@ impl Part {
 
     fn new(status: StatusCode, range: Option<&str>, len: Option<u64>, offset: u64) -> Option<Self> {
         match status {
-            StatusCode::OK => Some(Self::From {
-                start: 0,
-                total: len,
-            }),
+            StatusCode::OK => Some(Self::From { start: 0, total: len }),
             StatusCode::PARTIAL_CONTENT => {
-                let from = range
-                    .and_then(parse_range)
-                    .filter(|(start, _)| *start <= offset);
+                let from = range.and_then(parse_range).filter(|(start, _)| *start <= offset);
                 Some(from.map_or(Self::Refused, |(start, total)| Self::From { start, total }))
             }
             StatusCode::RANGE_NOT_SATISFIABLE | StatusCode::INTERNAL_SERVER_ERROR => {
@@ -265,11 +254,7 @@ mod tests {
             (404, None, None, None),
         ] {
             let status = StatusCode::from_u16(status).expect("valid");
-            assert_eq!(
-                Part::new(status, range, len, 50),
-                expected,
-                "{status} {range:?}"
-            );
+            assert_eq!(Part::new(status, range, len, 50), expected, "{status} {range:?}");
         }
     }
 }

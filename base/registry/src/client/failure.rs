@@ -27,17 +27,11 @@ pub(crate) enum Kind {
 
 impl Failure {
     pub(crate) fn temporary(text: impl Into<String>) -> Self {
-        Self {
-            text: text.into(),
-            kind: Kind::Temporary,
-        }
+        Self { text: text.into(), kind: Kind::Temporary }
     }
 
     pub(crate) fn permanent(text: impl Into<String>) -> Self {
-        Self {
-            text: text.into(),
-            kind: Kind::Permanent,
-        }
+        Self { text: text.into(), kind: Kind::Permanent }
     }
 
     /// Explains that the proxy failed, not the server.
@@ -57,10 +51,9 @@ impl Failure {
         let inner = error.get_ref().and_then(|e| e.downcast_ref::<Error>());
         match inner {
             None => error.into(),
-            Some(Error::InvalidMessage(_)) => Self {
-                text: "the server does not use TLS".to_owned(),
-                kind: Kind::NotTls,
-            },
+            Some(Error::InvalidMessage(_)) => {
+                Self { text: "the server does not use TLS".to_owned(), kind: Kind::NotTls }
+            }
             Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => Self::permanent(
                 "the certificate is signed by an unknown authority: save the certificate of its \
                  CA, or a self-signed one itself, as ca.crt in the registry's directory in \
@@ -85,16 +78,10 @@ impl From<hyper::Error> for Failure {
         let reason = chain.last().map(ToString::to_string).unwrap_or_default();
         // The server refuses the client certificate, or misses one.
         let is_tls = chain.iter().any(|error| {
-            let error = error
-                .downcast_ref::<io::Error>()
-                .and_then(io::Error::get_ref);
+            let error = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             error.is_some_and(|error| error.is::<rustls::Error>())
         });
         // The file to upload cannot be read, or has changed.
-        if is_tls || error.is_user() {
-            Self::permanent(reason)
-        } else {
-            Self::temporary(reason)
-        }
+        if is_tls || error.is_user() { Self::permanent(reason) } else { Self::temporary(reason) }
     }
 }

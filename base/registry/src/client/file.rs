@@ -68,11 +68,7 @@ impl Client {
         let mut rules = Rules {
             tls: transport.connector.system_tls.clone(),
             plain_http: PlainHttp::Never,
-            closest: if allows_host {
-                Zone::Host
-            } else {
-                Zone::Private
-            },
+            closest: if allows_host { Zone::Host } else { Zone::Private },
             timeout: self.inner.options.timeouts.connect,
             pause_max: self.pause_max,
         };

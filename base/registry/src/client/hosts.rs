@@ -104,9 +104,7 @@ impl HostOptions<'_> {
         let path = dir.join("hosts.toml");
         for name in file.ignored() {
             let path = path.display();
-            (self.on_ignored)(format!(
-                "{path}: `{name}` is not supported and has no effect"
-            ));
+            (self.on_ignored)(format!("{path}: `{name}` is not supported and has no effect"));
         }
         let own = base_url(domain, &file.settings, &path)?;
         let server = match &file.server {
@@ -160,9 +158,7 @@ impl HostOptions<'_> {
         sections: &[Section<'_>],
         dir: &Path,
     ) -> Result<Host, Error> {
-        let own = sections
-            .iter()
-            .filter(|(url, _)| url.is_same_server(server));
+        let own = sections.iter().filter(|(url, _)| url.is_same_server(server));
         let (mut urls, mut settings): (Vec<&Url>, Vec<&HostSettings>) =
             own.map(|(url, settings)| (url, *settings)).unzip();
         if urls.is_empty() || file.server.is_some() {
@@ -199,16 +195,9 @@ impl HostOptions<'_> {
         dir: &Path,
         domain: Option<&str>,
     ) -> Result<Host, Error> {
-        let invalid = |reason: String| Error::Settings {
-            path: dir.join("hosts.toml"),
-            reason,
-        };
+        let invalid = |reason: String| Error::Settings { path: dir.join("hosts.toml"), reason };
         let mut names = vec![url.origin.to_string()];
-        names.extend(
-            domain
-                .filter(|domain| *domain != names[0])
-                .map(str::to_owned),
-        );
+        names.extend(domain.filter(|domain| *domain != names[0]).map(str::to_owned));
         let mut certificates = Certificates::default();
         for name in &names {
             for own in self.dirs.iter().flat_map(|dir| own_dirs(dir, name)) {
@@ -233,11 +222,7 @@ impl HostOptions<'_> {
             headers,
             rules: Rules {
                 tls: certificates.into_tls(self.system, skip_verify)?,
-                plain_http: if is_insecure {
-                    PlainHttp::Allowed
-                } else {
-                    PlainHttp::OnLoopback
-                },
+                plain_http: if is_insecure { PlainHttp::Allowed } else { PlainHttp::OnLoopback },
                 closest: Zone::Host,
                 timeout,
                 pause_max: self.pause_max,

@@ -68,9 +68,7 @@ impl Client {
                 Some(grant.header(host, access)?)
             }
         };
-        let response = session
-            .follow(host, access, &request, header.as_ref())
-            .await?;
+        let response = session.follow(host, access, &request, header.as_ref()).await?;
         access.check(host, response).await?;
         Ok(stored)
     }
@@ -79,9 +77,7 @@ impl Client {
 /// The domain of a registry as users write it, with or without scheme and path.
 pub(crate) fn domain(registry: &str) -> Result<String, Error> {
     let invalid = || Error::InvalidRegistry(oci::printable(registry.as_bytes()));
-    let name = registry
-        .split_once("://")
-        .map_or(registry, |(_, name)| name);
+    let name = registry.split_once("://").map_or(registry, |(_, name)| name);
     let name = name.split('/').next().unwrap_or_default();
     if name.is_empty() && registry.is_empty() {
         return Ok(DOCKER_HUB.to_owned());

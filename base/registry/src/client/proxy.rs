@@ -32,24 +32,14 @@ impl Proxies {
             let mut values = names.iter().filter_map(|name| std::env::var(name).ok());
             values.find(|value| !value.is_empty()).unwrap_or_default()
         };
-        Self {
-            http: read("HTTP_PROXY"),
-            https: read("HTTPS_PROXY"),
-            exceptions: read("NO_PROXY"),
-        }
+        Self { http: read("HTTP_PROXY"), https: read("HTTPS_PROXY"), exceptions: read("NO_PROXY") }
     }
 
     /// The proxy for connections to `target`.
     pub(crate) fn select(&self, target: &Origin) -> Result<Option<Proxy>, &'static str> {
-        let value = if target.https {
-            &self.https
-        } else {
-            &self.http
-        };
+        let value = if target.https { &self.https } else { &self.http };
         let is_loopback = target.host == "localhost"
-            || target
-                .ip()
-                .is_some_and(|ip| ip.to_canonical().is_loopback());
+            || target.ip().is_some_and(|ip| ip.to_canonical().is_loopback());
         if value.is_empty() || is_loopback || is_exempt(&self.exceptions, target) {
             return Ok(None);
         }
@@ -206,9 +196,7 @@ impl Proxy {
             return Ok(());
         }
         let status = oci::explanation(status);
-        Err(io::Error::other(format!(
-            "the proxy responded with {status}"
-        )))
+        Err(io::Error::other(format!("the proxy responded with {status}")))
     }
 
     /// The handshake of RFC 1928 and RFC 1929. The proxy resolves names.

@@ -86,10 +86,7 @@ impl Pauses<Origin> {
 
 /// The pause that an overloaded server asks for. The time is relative to the server's own clock.
 pub(crate) fn retry_after(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
-    if !matches!(
-        status,
-        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
-    ) {
+    if !matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
         return None;
     }
     let text = |name: HeaderName| headers.get(name)?.to_str().ok();

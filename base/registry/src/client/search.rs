@@ -101,10 +101,7 @@ impl Client {
         let add = |page: Catalog| {
             let names = page.repositories.into_iter();
             let names = names.filter(|name| name.contains(text));
-            found.extend(names.map(|name| FoundRepository {
-                name,
-                ..FoundRepository::default()
-            }));
+            found.extend(names.map(|name| FoundRepository { name, ..FoundRepository::default() }));
             found.len() < count_max
         };
         self.pages(access, url, add).await?;

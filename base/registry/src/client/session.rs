@@ -33,19 +33,13 @@ impl Session {
         request: &Request,
     ) -> Result<Response, Error> {
         if let Some(token) = registry_token(access.credentials_for(host)) {
-            let response = self
-                .follow(host, access, request, Some(&token.header))
-                .await?;
+            let response = self.follow(host, access, request, Some(&token.header)).await?;
             return self.accept(host, access, response, true).await;
         }
         let (transport, tokens) = (&self.transport, &self.tokens);
         let known = tokens.challenge(host, access);
         let first = match &known {
-            Some(known) => {
-                tokens
-                    .authorize(transport, host, access, known, None)
-                    .await?
-            }
+            Some(known) => tokens.authorize(transport, host, access, known, None).await?,
             None => None,
         };
         let refused = first.as_ref().map(|first| &first.header);
@@ -68,16 +62,12 @@ impl Session {
         if is_final {
             return self.accept(host, access, response, is_basic).await;
         }
-        let second = tokens
-            .authorize(transport, host, access, &challenged, refused)
-            .await?;
+        let second = tokens.authorize(transport, host, access, &challenged, refused).await?;
         let Some(second) = second else {
             return Ok(response);
         };
         response.discard().await;
-        let response = self
-            .follow(host, access, request, Some(&second.header))
-            .await?;
+        let response = self.follow(host, access, request, Some(&second.header)).await?;
         self.accept(host, access, response, is_basic).await
     }
 
@@ -118,10 +108,7 @@ impl Session {
         let mut own_headers = request.headers.clone();
         own_headers.extend(host.headers.clone());
         own_headers.extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
-        let mut next = Request {
-            headers: own_headers.clone(),
-            ..request.clone()
-        };
+        let mut next = Request { headers: own_headers.clone(), ..request.clone() };
         let mut rules = host.rules.clone();
         let mut registry: Option<(Origin, Zone)> = None;
         for _ in 0..=REDIRECTS_MAX {
@@ -182,10 +169,7 @@ pub(crate) fn referred(base: &Url, location: &str, may_be_plain: bool) -> Result
     let url = base.join(location);
     let url = url.ok_or_else(|| "it refers to an invalid URL".to_owned())?;
     if base.origin.https && !url.origin.https && !may_be_plain {
-        return Err(format!(
-            "it refers to {}, which does not use HTTPS",
-            url.origin
-        ));
+        return Err(format!("it refers to {}, which does not use HTTPS", url.origin));
     }
     Ok(url)
 }
@@ -197,10 +181,7 @@ mod tests {
     #[test]
     fn references_leave_https_only_with_permission() {
         let url = |text| Url::parse(text).expect("a valid URL");
-        let (https, plain) = (
-            url("https://reg.example/v2/a"),
-            url("http://reg.example/v2/a"),
-        );
+        let (https, plain) = (url("https://reg.example/v2/a"), url("http://reg.example/v2/a"));
         assert!(referred(&https, "http://cdn.example/a", false).is_err());
         assert!(referred(&https, "http://cdn.example/a", true).is_ok());
         assert!(referred(&https, "//cdn.example/a", false).is_ok_and(|url| url.origin.https));

@@ -84,9 +84,7 @@ impl Client {
         access: &Access,
         url: &Url,
     ) -> Result<(P, Option<Url>), Error> {
-        let response = self
-            .send(host, access, &Request::new(Method::GET, url.clone()))
-            .await?;
+        let response = self.send(host, access, &Request::new(Method::GET, url.clone())).await?;
         let response = access.check(host, response).await?;
         let next = next_page(&response.headers, url);
         let content = response.read(PAGE_LEN_MAX).await;
@@ -101,21 +99,13 @@ impl Client {
 /// The URL of the next page. It stays at the registry: behind a proxy, a registry may not know its
 /// own name.
 fn next_page(headers: &HeaderMap, url: &Url) -> Option<Url> {
-    let values = headers
-        .get_all(LINK)
-        .iter()
-        .filter_map(|value| value.to_str().ok());
+    let values = headers.get_all(LINK).iter().filter_map(|value| value.to_str().ok());
     let mut links = values.flat_map(|value| value.split('<').skip(1));
     links.find_map(|link| {
         let (target, parameters) = link.split_once('>')?;
         let parameters = parameters.to_ascii_lowercase().replace(['"', ' '], "");
-        let next = url
-            .join(target)
-            .filter(|_| parameters.contains("rel=next"))?;
-        Some(Url {
-            origin: url.origin.clone(),
-            path: next.path,
-        })
+        let next = url.join(target).filter(|_| parameters.contains("rel=next"))?;
+        Some(Url { origin: url.origin.clone(), path: next.path })
     })
 }
 

@@ -25,10 +25,7 @@ fn client_with(change: impl FnOnce(&mut Options)) -> Client {
         host_dirs: vec![],
         proxies: Proxies::default(),
         retry_delay: Duration::from_millis(1),
-        timeouts: Timeouts {
-            idle: Duration::from_secs(5),
-            ..Timeouts::default()
-        },
+        timeouts: Timeouts { idle: Duration::from_secs(5), ..Timeouts::default() },
         ..Options::default()
     };
     change(&mut options);
@@ -36,16 +33,11 @@ fn client_with(change: impl FnOnce(&mut Options)) -> Client {
 }
 
 fn alice() -> Credentials {
-    Credentials::Password {
-        username: "alice".to_owned(),
-        password: "secret".to_owned(),
-    }
+    Credentials::Password { username: "alice".to_owned(), password: "secret".to_owned() }
 }
 
 fn image(server: &Server) -> Reference {
-    format!("{}/team/web:1", server.address)
-        .parse()
-        .expect("valid")
+    format!("{}/team/web:1", server.address).parse().expect("valid")
 }
 
 fn blob(content: &str) -> Descriptor {
@@ -72,10 +64,7 @@ fn registry(request: &str, address: std::net::SocketAddr, respond: impl Fn() -> 
         assert!(request.contains("service=reg&client_id=swarm&scope=repository:team/web:pull"));
         return response("200 OK", &[], r#"{"access_token":"t1"}"#);
     }
-    if request
-        .to_lowercase()
-        .contains("authorization: bearer t1\r\n")
-    {
+    if request.to_lowercase().contains("authorization: bearer t1\r\n") {
         return respond();
     }
     let challenge =
@@ -89,56 +78,34 @@ async fn tokens_are_fetched_once() {
         registry(request, address, || {
             let digest = format!("Docker-Content-Digest: {}", Digest::of(CONTENT.as_bytes()));
             let media_type = format!("Content-Type: {OCI_MANIFEST}; charset=utf-8");
-            let content = if request.starts_with("HEAD") {
-                ""
-            } else {
-                CONTENT
-            };
+            let content = if request.starts_with("HEAD") { "" } else { CONTENT };
             let len = format!("Content-Length: {}", CONTENT.len());
             format!("HTTP/1.1 200 OK\r\n{digest}\r\n{media_type}\r\n{len}\r\n\r\n{content}")
         })
     })
     .await;
     let (client, image, alice) = (client(), image(&server), alice());
-    let descriptor = client
-        .resolve(&image, Some(&alice))
-        .await
-        .expect("resolved");
+    let descriptor = client.resolve(&image, Some(&alice)).await.expect("resolved");
     assert_eq!(descriptor, blob(CONTENT));
     let content = client.manifest(&image, &descriptor, Some(&alice)).await;
     assert_eq!(content.expect("found"), CONTENT.as_bytes());
     let lines = server.requests();
-    let lines: Vec<_> = lines
-        .iter()
-        .filter_map(|request| request.lines().next())
-        .collect();
+    let lines: Vec<_> = lines.iter().filter_map(|request| request.lines().next()).collect();
     let by_digest = format!("GET /v2/team/web/manifests/{} HTTP/1.1", descriptor.digest);
     assert_eq!(lines.len(), 4, "{lines:?}");
     assert_eq!(lines[0], lines[2]);
     assert_eq!(lines[3], by_digest);
-    let with_password = server
-        .requests()
-        .iter()
-        .filter(|r| r.contains(BASIC))
-        .count();
+    let with_password = server.requests().iter().filter(|r| r.contains(BASIC)).count();
     assert_eq!(with_password, 1);
 }
 
 #[tokio::test]
 async fn foreign_plain_token_servers_get_nothing() {
     let foreign = Server::start("127.0.0.2", |_, _| response("200 OK", &[], "{}")).await;
-    let realm = format!(
-        r#"WWW-Authenticate: Bearer realm="http://{}/token""#,
-        foreign.address
-    );
-    let server = Server::start("127.0.0.1", move |_, _| {
-        response("401 Unauthorized", &[&realm], "")
-    })
-    .await;
-    let error = client()
-        .resolve(&image(&server), Some(&alice()))
-        .await
-        .expect_err("refused");
+    let realm = format!(r#"WWW-Authenticate: Bearer realm="http://{}/token""#, foreign.address);
+    let server =
+        Server::start("127.0.0.1", move |_, _| response("401 Unauthorized", &[&realm], "")).await;
+    let error = client().resolve(&image(&server), Some(&alice())).await.expect_err("refused");
     assert!(error.to_string().contains("does not use HTTPS"), "{error}");
     assert!(foreign.requests().is_empty());
 }
@@ -148,9 +115,7 @@ async fn redirect_targets_get_no_secrets() {
     let storage = Server::start("127.0.0.1", |_, _| response("200 OK", &[], "blob")).await;
     let target = format!("Location: http://{}/signed?a=b", storage.address);
     let server = Server::start("127.0.0.1", move |address, request| {
-        registry(request, address, || {
-            response("307 Temporary Redirect", &[&target], "")
-        })
+        registry(request, address, || response("307 Temporary Redirect", &[&target], ""))
     })
     .await;
     let dir = tempfile::tempdir().expect("a directory");
@@ -167,10 +132,9 @@ async fn redirect_targets_get_no_secrets() {
 
 #[tokio::test]
 async fn endless_redirects_end() {
-    let server = Server::start("127.0.0.1", |_, _| {
-        response("302 Found", &["Location: /v2/again"], "")
-    })
-    .await;
+    let server =
+        Server::start("127.0.0.1", |_, _| response("302 Found", &["Location: /v2/again"], ""))
+            .await;
     let download = client().download(&image(&server), &blob("blob"), None);
     let error = read(download).await.expect_err("no end");
     assert!(error.to_string().contains("redirects too often"), "{error}");
@@ -192,9 +156,7 @@ async fn mirrors_get_no_credentials() {
     let settings = format!("host.'http://{}' = {{}}", mirror.address);
     std::fs::write(dir.path().join("_default/hosts.toml"), settings).expect("written");
     let client = client_with(|options| options.host_dirs = vec![dir.path().to_owned()]);
-    let content = client
-        .manifest(&image(&server), &blob(CONTENT), Some(&alice()))
-        .await;
+    let content = client.manifest(&image(&server), &blob(CONTENT), Some(&alice())).await;
     assert_eq!(content.expect("found at the registry"), CONTENT.as_bytes());
     assert!(mirror.received("?ns=") && !mirror.received("authorization"));
     assert!(server.received(BASIC));
@@ -220,9 +182,7 @@ async fn foreign_upload_locations_get_no_credentials() {
     let sent = std::sync::atomic::AtomicU64::new(0);
     let progress = |bytes| sent.store(bytes, std::sync::atomic::Ordering::Relaxed);
     let client = client();
-    let uploaded = client
-        .upload(&image, &blob, file.path(), None, Some(&alice), &progress)
-        .await;
+    let uploaded = client.upload(&image, &blob, file.path(), None, Some(&alice), &progress).await;
     assert_eq!(uploaded.expect("uploaded"), Uploaded::Sent);
     assert_eq!(sent.into_inner(), 4);
     let expected = format!("PUT /upload?state=1&digest={} HTTP/1.1", blob.digest);
@@ -243,36 +203,18 @@ async fn documents_have_limits() {
     .await;
     let (client, image) = (client(), image(&server));
     let error = client.manifest(&image, &blob("x"), None).await;
-    assert!(
-        matches!(
-            error,
-            Err(Error::TooLarge {
-                limit: 4_194_304,
-                ..
-            })
-        ),
-        "{error:?}"
-    );
+    assert!(matches!(error, Err(Error::TooLarge { limit: 4_194_304, .. })), "{error:?}");
     let error = client.document(&image, &blob("short"), None).await;
-    assert!(
-        matches!(error, Err(Error::TooLarge { limit: 5, .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, Err(Error::TooLarge { limit: 5, .. })), "{error:?}");
     let error = read(client.download(&image, &blob("short"), None)).await;
-    assert!(
-        matches!(error, Err(Error::WrongSize { actual: 20, .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, Err(Error::WrongSize { actual: 20, .. })), "{error:?}");
 }
 
 #[tokio::test]
 async fn wrong_content_is_refused() {
     let server = Server::start("127.0.0.1", |_, _| response("200 OK", &[], "{ }")).await;
     let error = client().manifest(&image(&server), &blob("{}"), None).await;
-    assert!(
-        matches!(error, Err(Error::WrongContent { .. })),
-        "{error:?}"
-    );
+    assert!(matches!(error, Err(Error::WrongContent { .. })), "{error:?}");
 }
 
 #[tokio::test]
@@ -280,28 +222,16 @@ async fn interrupted_downloads_continue() {
     let server = Server::start("127.0.0.1", |_, request| {
         let request = request.to_lowercase();
         if request.contains("range: bytes=3-") {
-            response(
-                "206 Partial Content",
-                &["Content-Range: bytes 3-5/6"],
-                "def",
-            )
+            response("206 Partial Content", &["Content-Range: bytes 3-5/6"], "def")
         } else {
             "HTTP/1.1 200 OK\r\nContent-Length: 6\r\nConnection: close\r\n\r\nabc".to_owned()
         }
     })
     .await;
     let mut download = client().download(&image(&server), &blob("abcdef"), None);
-    let first = download
-        .chunk()
-        .await
-        .expect("a part")
-        .expect("not the end");
+    let first = download.chunk().await.expect("a part").expect("not the end");
     assert_eq!(&first[..], b"abc");
-    let second = download
-        .chunk()
-        .await
-        .expect("a part")
-        .expect("not the end");
+    let second = download.chunk().await.expect("a part").expect("not the end");
     assert_eq!(&second[..], b"def");
     assert_eq!(download.chunk().await.expect("the end"), None);
 }
@@ -313,15 +243,9 @@ async fn errors_cannot_control_the_terminal() {
         response("403 Forbidden", &[], content)
     })
     .await;
-    let error = client()
-        .resolve(&image(&server), None)
-        .await
-        .expect_err("denied");
+    let error = client().resolve(&image(&server), None).await.expect_err("denied");
     assert!(error.is_denied());
-    assert!(
-        error.to_string().ends_with(r"denied: \u{1b}[2Jno"),
-        "{error}"
-    );
+    assert!(error.to_string().ends_with(r"denied: \u{1b}[2Jno"), "{error}");
 }
 
 #[tokio::test]

@@ -49,12 +49,7 @@ impl Tls {
             tls_client::client_certificate(certificates, key)
         });
         id.update(&[u8::from(skip_verify)]);
-        Ok(Self {
-            id: id.finish().0,
-            trusted,
-            client: client.transpose()?,
-            skip_verify,
-        })
+        Ok(Self { id: id.finish().0, trusted, client: client.transpose()?, skip_verify })
     }
 
     /// The settings for other servers that a registry refers to: they do not see the client
@@ -62,11 +57,7 @@ impl Tls {
     pub(crate) fn without_client_certificate(&self) -> Self {
         let mut id = Hasher::default();
         id.update(self.id.hex().as_bytes());
-        Self {
-            id: id.finish().0,
-            client: None,
-            ..self.clone()
-        }
+        Self { id: id.finish().0, client: None, ..self.clone() }
     }
 
     /// Settings for one connection. Connections to this host need no verification.

@@ -94,18 +94,12 @@ pub(crate) struct Tokens {
 impl Tokens {
     /// The last challenge for similar requests. With it, requests have a token from the start.
     pub(crate) fn challenge(&self, host: &Host, access: &Access) -> Option<Challenged> {
-        let challenges = self
-            .challenges
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
         challenges.get(&challenge_key(host, access)).cloned()
     }
 
     pub(crate) fn remember(&self, host: &Host, access: &Access, challenged: Challenged) {
-        let mut challenges = self
-            .challenges
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
         if challenges.len() >= ENTRIES_MAX {
             challenges.clear();
         }
@@ -141,28 +135,16 @@ impl Tokens {
             && token.renew_at > Instant::now()
             && Some(&token.header) != refused
         {
-            return Ok(Some(Authorization {
-                header: token.header.clone(),
-                is_new: false,
-            }));
+            return Ok(Some(Authorization { header: token.header.clone(), is_new: false }));
         }
-        let exchange = Exchange {
-            host,
-            access,
-            challenged,
-            bearer,
-            credentials,
-        };
+        let exchange = Exchange { host, access, challenged, bearer, credentials };
         let grant = exchange.token(transport, &scopes, false).await?;
         let header = grant.header(host, access)?;
         *token = Some(Token {
             header: header.clone(),
             renew_at: Instant::now() + grant.lifetime().mul_f64(0.75),
         });
-        Ok(Some(Authorization {
-            header,
-            is_new: true,
-        }))
+        Ok(Some(Authorization { header, is_new: true }))
     }
 
     fn entry(&self, key: Key) -> Arc<tokio::sync::Mutex<Option<Token>>> {
@@ -197,10 +179,7 @@ pub(crate) fn basic(credentials: Option<&Credentials>) -> Option<Authorization> 
         return None;
     };
     let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
-    Some(Authorization {
-        header: secret_header(&format!("Basic {encoded}"))?,
-        is_new: true,
-    })
+    Some(Authorization { header: secret_header(&format!("Basic {encoded}"))?, is_new: true })
 }
 
 /// The header for a token that needs no exchange.
@@ -208,10 +187,7 @@ pub(crate) fn registry_token(credentials: Option<&Credentials>) -> Option<Author
     let Some(Credentials::RegistryToken(token)) = credentials else {
         return None;
     };
-    Some(Authorization {
-        header: secret_header(&format!("Bearer {token}"))?,
-        is_new: true,
-    })
+    Some(Authorization { header: secret_header(&format!("Bearer {token}"))?, is_new: true })
 }
 
 fn secret_header(value: &str) -> Option<HeaderValue> {
@@ -276,12 +252,7 @@ impl Exchange<'_> {
 
     fn request(&self, realm: Url, scopes: &[String], is_login: bool) -> Request {
         let mut parameters = Vec::new();
-        parameters.extend(
-            self.bearer
-                .service
-                .as_deref()
-                .map(|service| ("service", service)),
-        );
+        parameters.extend(self.bearer.service.as_deref().map(|service| ("service", service)));
         parameters.push(("client_id", CLIENT_ID));
         if let Some(token) = self.credentials.and_then(Credentials::identity_token) {
             let scopes = scopes.join(" ");
@@ -313,10 +284,7 @@ impl Exchange<'_> {
 /// The token server that a registry names. Plain HTTP is only allowed on the registry's own host,
 /// and only if the registry uses it too. [`Zone`] restricts the address.
 fn realm(realm: &str, registry: &Origin) -> Result<Url, String> {
-    let base = Url {
-        origin: registry.clone(),
-        path: "/".to_owned(),
-    };
+    let base = Url { origin: registry.clone(), path: "/".to_owned() };
     let shown = oci::printable(realm.as_bytes());
     let url = base.join(realm).filter(|_| realm.contains("://"));
     let url = url.ok_or_else(|| format!("the token server `{shown}` has no valid URL"))?;
@@ -324,9 +292,7 @@ fn realm(realm: &str, registry: &Origin) -> Result<Url, String> {
     if url.origin.https || !registry.https && is_own_host {
         Ok(url)
     } else {
-        Err(format!(
-            "it wants credentials sent to {shown}, which does not use HTTPS"
-        ))
+        Err(format!("it wants credentials sent to {shown}, which does not use HTTPS"))
     }
 }
 
@@ -352,9 +318,7 @@ impl Grant {
     fn lifetime(&self) -> Duration {
         let seconds = self.expires_in.filter(|seconds| *seconds > 0.0);
         let lifetime = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        lifetime
-            .unwrap_or(LIFETIME_DEFAULT)
-            .min(Duration::from_hours(24))
+        lifetime.unwrap_or(LIFETIME_DEFAULT).min(Duration::from_hours(24))
     }
 }
 

@@ -221,10 +221,7 @@ impl Transport {
         let mut response = Response {
             status: head.status,
             headers: head.headers,
-            url: Url {
-                origin: connection.origin.clone(),
-                path: request.url.path.clone(),
-            },
+            url: Url { origin: connection.origin.clone(), path: request.url.path.clone() },
             zone: connection.zone,
             body,
             first_timeout: is_first.then_some(limits.blob),

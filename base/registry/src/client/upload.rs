@@ -53,9 +53,7 @@ impl Client {
         let mut access = Access::push(image, credentials);
         let is_mountable =
             |from: &&Reference| from.domain() == image.domain() && !from.is_same_repository(image);
-        access.mount_from = mount_from
-            .filter(is_mountable)
-            .map(|from| from.path().to_owned());
+        access.mount_from = mount_from.filter(is_mountable).map(|from| from.path().to_owned());
         let content = FileContent {
             path: file.to_owned(),
             size: descriptor.size,
@@ -91,9 +89,7 @@ impl Client {
                 if self.has_blob_at(host, &access, digest).await? {
                     return Ok(true);
                 }
-                let response = self
-                    .request_mount(host, &access, digest, from.path())
-                    .await?;
+                let response = self.request_mount(host, &access, digest, from.path()).await?;
                 let response = access.check(host, response).await?;
                 Ok::<bool, Error>(response.status == StatusCode::CREATED)
             };
@@ -121,8 +117,7 @@ impl Client {
                 }
                 let session = self.start_upload(host, &access).await?;
                 let content = Content::Bytes(Bytes::copy_from_slice(bytes));
-                self.send_blob(host, &access, &session, digest, content)
-                    .await
+                self.send_blob(host, &access, &session, digest, content).await
             };
             match uploaded.await {
                 Ok(()) => return Ok(()),
@@ -142,19 +137,14 @@ impl Client {
         let access = Access::push(image, credentials);
         let name = image.digest().or(image.tag()).unwrap_or("latest");
         let mut sources = self.sources(&access, Purpose::Registry)?;
-        let url = sources
-            .host()
-            .object(&access.repository, &format!("manifests/{name}"));
+        let url = sources.host().object(&access.repository, &format!("manifests/{name}"));
         let mut request = Request::new(Method::PUT, url);
         let invalid = |_| access.invalid(sources.host(), "invalid media type".to_owned());
         let media_type: HeaderValue = media_type.parse().map_err(invalid)?;
         request.headers.insert(CONTENT_TYPE, media_type);
         request.content = Content::Bytes(Bytes::copy_from_slice(bytes));
         loop {
-            match self
-                .put(sources.host(), &access, &request, Digest::of(bytes))
-                .await
-            {
+            match self.put(sources.host(), &access, &request, Digest::of(bytes)).await {
                 Ok(()) => return Ok(()),
                 Err(error) => sources.after(error).await?,
             }
@@ -194,9 +184,7 @@ impl Client {
         }
         let session = match &access.mount_from {
             Some(from) => {
-                let response = self
-                    .request_mount(host, access, content.digest, from)
-                    .await?;
+                let response = self.request_mount(host, access, content.digest, from).await?;
                 if response.status == StatusCode::CREATED {
                     return Ok(Uploaded::Mounted);
                 }
@@ -261,10 +249,7 @@ impl Client {
             let name = request.url.origin.to_string();
             response.map_err(|failure| access.unreachable(&name, failure))?
         };
-        if matches!(
-            response.status,
-            StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE
-        ) {
+        if matches!(response.status, StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE) {
             let lost = Failure::temporary("it has lost the upload");
             return Err(access.unreachable(&host.url.origin.to_string(), lost));
         }
@@ -300,10 +285,7 @@ fn upload_url(session: &Response, digest: Digest) -> Result<Url, String> {
 }
 
 async fn check_file(content: &FileContent) -> Result<(), Error> {
-    let failed = |source| Error::File {
-        path: content.path.clone(),
-        source,
-    };
+    let failed = |source| Error::File { path: content.path.clone(), source };
     let metadata = tokio::fs::metadata(&content.path).await.map_err(failed)?;
     if metadata.len() == content.size {
         return Ok(());

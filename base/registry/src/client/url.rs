@@ -33,11 +33,7 @@ impl Origin {
             None if port.is_empty() => default_port(https),
             None => return None,
         };
-        Some(Self {
-            https,
-            host: host.to_ascii_lowercase(),
-            port,
-        })
+        Some(Self { https, host: host.to_ascii_lowercase(), port })
     }
 
     /// The address, if the host is not a name.
@@ -47,16 +43,8 @@ impl Origin {
 
     /// The same server without TLS: on port 80 instead of 443, otherwise on the same port.
     pub(crate) fn without_tls(&self) -> Self {
-        let port = if self.port == default_port(true) {
-            default_port(false)
-        } else {
-            self.port
-        };
-        Self {
-            https: false,
-            port,
-            ..self.clone()
-        }
+        let port = if self.port == default_port(true) { default_port(false) } else { self.port };
+        Self { https: false, port, ..self.clone() }
     }
 
     /// Host and port as in a `CONNECT` request.
@@ -102,10 +90,7 @@ impl Url {
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let path = path.split('#').next().unwrap_or_default();
         let slash = if path.starts_with('/') { "" } else { "/" };
-        Some(Self {
-            origin: Origin::parse(https, authority)?,
-            path: format!("{slash}{path}"),
-        })
+        Some(Self { origin: Origin::parse(https, authority)?, path: format!("{slash}{path}") })
     }
 
     /// The URL that a response from this URL refers to. Registries behind a TLS proxy often write
@@ -137,8 +122,7 @@ impl Url {
     /// Adds encoded parameters to the query.
     pub(crate) fn with_query(mut self, parameters: &str) -> Self {
         if !parameters.is_empty() {
-            self.path
-                .push(if self.path.contains('?') { '&' } else { '?' });
+            self.path.push(if self.path.contains('?') { '&' } else { '?' });
             self.path.push_str(parameters);
         }
         self
@@ -151,10 +135,7 @@ impl Url {
     }
 
     fn with_path(&self, path: String) -> Self {
-        Self {
-            origin: self.origin.clone(),
-            path,
-        }
+        Self { origin: self.origin.clone(), path }
     }
 }
 
@@ -167,9 +148,7 @@ impl fmt::Display for Url {
 
 /// Encodes parameters for a query or a form.
 pub(crate) fn encode_query(parameters: &[(&str, &str)]) -> String {
-    let pairs = parameters
-        .iter()
-        .map(|(name, value)| format!("{name}={}", encode(value)));
+    let pairs = parameters.iter().map(|(name, value)| format!("{name}={}", encode(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
 
@@ -197,10 +176,7 @@ mod tests {
     fn urls_are_parsed_strictly() {
         for (text, shown) in [
             ("https://Reg.example", "https://reg.example/"),
-            (
-                "HTTP://reg.example:80/v2/?a=b#c",
-                "http://reg.example/v2/?a=b",
-            ),
+            ("HTTP://reg.example:80/v2/?a=b#c", "http://reg.example/v2/?a=b"),
             ("https://[::1]:5000?a", "https://[::1]:5000/?a"),
             ("https://reg.example:80", "https://reg.example:80/"),
         ] {
@@ -252,14 +228,8 @@ mod tests {
 
     #[test]
     fn parameters_are_encoded() {
-        let query = encode_query(&[
-            ("scope", "repository:a/b:pull,push"),
-            ("account", "a&b=c +ü"),
-        ]);
-        assert_eq!(
-            query,
-            "scope=repository:a/b:pull,push&account=a%26b%3Dc%20%2B%C3%BC"
-        );
+        let query = encode_query(&[("scope", "repository:a/b:pull,push"), ("account", "a&b=c +ü")]);
+        assert_eq!(query, "scope=repository:a/b:pull,push&account=a%26b%3Dc%20%2B%C3%BC");
         let url = url("https://reg.example/t?x=1").with_query(&query);
         assert!(url.path.starts_with("/t?x=1&scope="));
     }

@@ -38,10 +38,7 @@ struct Entry {
 
 impl<'a> Helper<'a> {
     pub(super) fn new(name: &str, search_path: &'a OsStr) -> Self {
-        Self {
-            program: format!("docker-credential-{name}"),
-            search_path,
-        }
+        Self { program: format!("docker-credential-{name}"), search_path }
     }
 
     pub(super) fn get(&self, key: &str) -> Result<Option<Credentials>, ConfigError> {
@@ -55,10 +52,7 @@ impl<'a> Helper<'a> {
         let credentials = Credentials::password(entry.username, entry.secret);
         Ok(credentials.map(|credentials| match &credentials {
             Credentials::Password { username, password } if username == TOKEN_USER => {
-                Credentials::IdentityToken {
-                    username: String::new(),
-                    token: password.clone(),
-                }
+                Credentials::IdentityToken { username: String::new(), token: password.clone() }
             }
             _password => credentials,
         }))
@@ -74,15 +68,12 @@ impl<'a> Helper<'a> {
         };
         let entry = json!({"ServerURL": key, "Username": username, "Secret": secret});
         let input = Zeroizing::new(entry.to_string());
-        self.run("store", &input)?
-            .map(|_| ())
-            .map_err(|reason| self.error(reason))
+        self.run("store", &input)?.map(|_| ()).map_err(|reason| self.error(reason))
     }
 
     /// Erases the key. Like Docker, also removes forms that old versions stored.
     pub(super) fn erase(&self, key: &str) -> Result<(), ConfigError> {
-        self.run("erase", key)?
-            .map_err(|reason| self.error(reason))?;
+        self.run("erase", key)?.map_err(|reason| self.error(reason))?;
         if !key.contains("://") {
             for scheme in ["http", "https"] {
                 // Helpers may report that there was no such key.
@@ -133,16 +124,11 @@ impl<'a> Helper<'a> {
     fn find(&self) -> io::Result<std::path::PathBuf> {
         let dirs = std::env::split_paths(self.search_path);
         let mut candidates = dirs.map(|dir| dir.join(&self.program));
-        candidates
-            .find(|file| file.is_file())
-            .ok_or(ErrorKind::NotFound.into())
+        candidates.find(|file| file.is_file()).ok_or(ErrorKind::NotFound.into())
     }
 
     fn error(&self, reason: String) -> ConfigError {
-        ConfigError::Helper {
-            program: self.program.clone(),
-            reason,
-        }
+        ConfigError::Helper { program: self.program.clone(), reason }
     }
 }
 

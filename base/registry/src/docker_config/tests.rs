@@ -12,10 +12,7 @@ fn config(dir: &Path, json: &Value) -> DockerConfig {
 }
 
 fn password(username: &str, password: &str) -> Credentials {
-    Credentials::Password {
-        username: username.to_owned(),
-        password: password.to_owned(),
-    }
+    Credentials::Password { username: username.to_owned(), password: password.to_owned() }
 }
 
 /// Held by tests that run programs. A program cannot start while a process that another test starts
@@ -28,11 +25,7 @@ fn run_alone() -> MutexGuard<'static, ()> {
 
 fn install_helper(config: &mut DockerConfig, dir: &Path, name: &str, script: &str) {
     let file = dir.join(format!("docker-credential-{name}"));
-    fs::write(
-        &file,
-        format!("#!/bin/sh\ncd '{}'\n{script}", dir.display()),
-    )
-    .expect("written");
+    fs::write(&file, format!("#!/bin/sh\ncd '{}'\n{script}", dir.display())).expect("written");
     fs::set_permissions(&file, Permissions::from_mode(0o700)).expect("permitted");
     config.search_path = dir.into();
 }
@@ -68,10 +61,7 @@ fn entries_have_many_forms() {
             "null.example": null,
         }}),
     );
-    let identity = Credentials::IdentityToken {
-        username: "a".to_owned(),
-        token: "t".to_owned(),
-    };
+    let identity = Credentials::IdentityToken { username: "a".to_owned(), token: "t".to_owned() };
     for (registry, expected) in [
         ("docker.io", Some(password("a", "b:c"))),
         ("reg.example:5000", Some(password("a", "b"))),
@@ -83,20 +73,11 @@ fn entries_have_many_forms() {
         ("anonymous.example", None),
         ("null.example", None),
         ("token.example", Some(identity)),
-        (
-            "registry.example",
-            Some(Credentials::RegistryToken("t".to_owned())),
-        ),
+        ("registry.example", Some(Credentials::RegistryToken("t".to_owned()))),
     ] {
-        assert_eq!(
-            config.credentials(registry).expect("valid"),
-            expected,
-            "{registry}"
-        );
+        assert_eq!(config.credentials(registry).expect("valid"), expected, "{registry}");
     }
-    let error = config
-        .credentials("broken.example")
-        .expect_err("not base64");
+    let error = config.credentials("broken.example").expect_err("not base64");
     assert!(error.to_string().contains("broken.example"), "{error}");
 }
 
@@ -104,19 +85,12 @@ fn entries_have_many_forms() {
 fn files_are_replaced_and_keep_unknown_settings() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = dir.path().join("real.json");
-    fs::write(
-        &target,
-        r#"{"psFormat":"x","auths":{"http://reg.example":{"auth":"YTpi"}}}"#,
-    )
-    .expect("written");
+    fs::write(&target, r#"{"psFormat":"x","auths":{"http://reg.example":{"auth":"YTpi"}}}"#)
+        .expect("written");
     symlink("real.json", dir.path().join("config.json")).expect("linked");
     let mut config = DockerConfig::load_from(dir.path()).expect("valid");
-    config
-        .store("reg.example", &password("c", "d"))
-        .expect("stored");
-    config
-        .store("docker.io", &Credentials::RegistryToken("t".to_owned()))
-        .expect("stored");
+    config.store("reg.example", &password("c", "d")).expect("stored");
+    config.store("docker.io", &Credentials::RegistryToken("t".to_owned())).expect("stored");
     let written: Value = serde_json::from_slice(&fs::read(&target).expect("read")).expect("JSON");
     let auths = json!({"reg.example": {"auth": "Yzpk"}, HUB_KEY: {"registrytoken": "t"}});
     assert_eq!(written, json!({"psFormat": "x", "auths": auths}));
@@ -143,24 +117,13 @@ fn helpers_come_before_the_file_and_after_the_environment() {
     let mut config = config(dir.path(), &settings);
     install_helper(&mut config, dir.path(), "own", WORKING_HELPER);
     assert_eq!(config.credentials("reg.example").expect("valid"), None);
-    assert_eq!(
-        config.credentials("x.example").expect("valid"),
-        Some(password("a", "b"))
-    );
-    config
-        .store("reg.example", &password("c", "d"))
-        .expect("stored");
-    assert_eq!(
-        config.credentials("reg.example").expect("valid"),
-        Some(password("c", "d"))
-    );
+    assert_eq!(config.credentials("x.example").expect("valid"), Some(password("a", "b")));
+    config.store("reg.example", &password("c", "d")).expect("stored");
+    assert_eq!(config.credentials("reg.example").expect("valid"), Some(password("c", "d")));
     let file = fs::read_to_string(dir.path().join("config.json")).expect("read");
     assert!(!file.contains("Yzpk"), "{file}");
     config.environment = settings.as_object().expect("an object").clone();
-    assert_eq!(
-        config.credentials("reg.example").expect("valid"),
-        Some(password("a", "b"))
-    );
+    assert_eq!(config.credentials("reg.example").expect("valid"), Some(password("a", "b")));
     assert!(config.erase("reg.example").expect("erased"));
     let calls = fs::read_to_string(dir.path().join("calls")).expect("read");
     assert!(
@@ -174,17 +137,11 @@ fn helpers_return_identity_tokens() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = config(dir.path(), &json!({"credsStore": "all"}));
     install_helper(&mut config, dir.path(), "all", WORKING_HELPER);
-    let token = Credentials::IdentityToken {
-        username: String::new(),
-        token: "t".to_owned(),
-    };
+    let token = Credentials::IdentityToken { username: String::new(), token: "t".to_owned() };
     config.store("docker.io", &token).expect("stored");
     assert_eq!(config.credentials("docker.io").expect("valid"), Some(token));
     let calls = fs::read_to_string(dir.path().join("calls")).expect("read");
-    assert!(
-        calls.contains("get https://index.docker.io/v1/\n"),
-        "{calls}"
-    );
+    assert!(calls.contains("get https://index.docker.io/v1/\n"), "{calls}");
 }
 
 #[test]
@@ -199,9 +156,7 @@ fn files_of_other_programs_are_read() {
         fs::write(dir.path().join("config.json"), text).expect("written");
         let mut config = DockerConfig::load_from(dir.path()).expect("valid");
         assert_eq!(config.credentials("docker.io").expect("valid"), expected);
-        config
-            .store("reg.example", &password("c", "d"))
-            .expect("stored");
+        config.store("reg.example", &password("c", "d")).expect("stored");
     }
 }
 
@@ -232,16 +187,9 @@ fn failing_helpers_are_errors() {
         error.to_string()
     };
     assert!(message(&config).contains("docker-credential-bad: the program is not installed"));
-    install_helper(
-        &mut config,
-        dir.path(),
-        "bad",
-        "printf 'locked\\033[2J'; exit 1",
-    );
+    install_helper(&mut config, dir.path(), "bad", "printf 'locked\\033[2J'; exit 1");
     assert!(message(&config).ends_with(r"locked\u{1b}[2J"));
-    config
-        .settings
-        .insert("credsStore".to_owned(), json!("../bad"));
+    config.settings.insert("credsStore".to_owned(), json!("../bad"));
     assert!(message(&config).contains("not valid"));
 }
 
@@ -249,12 +197,7 @@ fn failing_helpers_are_errors() {
 fn invalid_files_do_not_leak_into_errors() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("config.json"), "{\"auths\": secret}").expect("written");
-    let error = DockerConfig::load_from(dir.path())
-        .expect_err("invalid")
-        .to_string();
-    assert!(
-        error.contains("config.json") && error.contains("line 1"),
-        "{error}"
-    );
+    let error = DockerConfig::load_from(dir.path()).expect_err("invalid").to_string();
+    assert!(error.contains("config.json") && error.contains("line 1"), "{error}");
     assert!(!error.contains("secret"), "{error}");
 }

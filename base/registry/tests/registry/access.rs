@@ -16,10 +16,7 @@ fn bearer() -> Settings {
 }
 
 fn with_password(password: &str) -> Credentials {
-    Credentials::Password {
-        username: "alice".to_owned(),
-        password: password.to_owned(),
-    }
+    Credentials::Password { username: "alice".to_owned(), password: password.to_owned() }
 }
 
 #[tokio::test]
@@ -100,10 +97,7 @@ async fn tokens_are_renewed_before_they_expire() {
 async fn refused_credentials_are_reported() {
     for auth in [Auth::Basic, Auth::Bearer] {
         let fixture = Fixture::with(Settings { auth, ..bearer() }).await;
-        let error = fixture
-            .pull(Some(&with_password("wrong")))
-            .await
-            .unwrap_err();
+        let error = fixture.pull(Some(&with_password("wrong"))).await.unwrap_err();
         assert!(error.is_denied(), "{error:?}");
         assert!(!format!("{error:?}").contains("wrong"), "{error:?}");
         // Some registries lock accounts after three attempts.
@@ -116,11 +110,8 @@ async fn refused_credentials_are_reported() {
 #[tokio::test]
 async fn missing_rights_are_reported() {
     for auth in [Auth::Basic, Auth::Bearer] {
-        let settings = Settings {
-            auth,
-            rights: vec!["*=test/*:".parse().unwrap()],
-            ..Settings::default()
-        };
+        let settings =
+            Settings { auth, rights: vec!["*=test/*:".parse().unwrap()], ..Settings::default() };
         let fixture = Fixture::with(settings).await;
         for credentials in [None, Some(alice())] {
             let error = fixture.pull(credentials.as_ref()).await.unwrap_err();
@@ -132,22 +123,12 @@ async fn missing_rights_are_reported() {
 
 #[tokio::test]
 async fn basic_registries_receive_the_password_after_a_challenge() {
-    let fixture = Fixture::with(Settings {
-        auth: Auth::Basic,
-        ..bearer()
-    })
-    .await;
+    let fixture = Fixture::with(Settings { auth: Auth::Basic, ..bearer() }).await;
     assert_eq!(fixture.pull(Some(&alice())).await.unwrap(), fixture.content);
     assert!(!fixture.registry.requests()[0].has_credentials());
     // This challenge exists only at `/v2/`.
-    let fixture = Fixture::with(Settings {
-        auth: Auth::Basic,
-        ..bearer()
-    })
-    .await;
-    fixture
-        .registry
-        .add_fault("no-header=www-authenticate on=manifest");
+    let fixture = Fixture::with(Settings { auth: Auth::Basic, ..bearer() }).await;
+    fixture.registry.add_fault("no-header=www-authenticate on=manifest");
     assert_eq!(fixture.pull(Some(&alice())).await.unwrap(), fixture.content);
 }
 
@@ -161,20 +142,11 @@ async fn open_registries_receive_no_password() {
 
 #[tokio::test]
 async fn other_hosts_cannot_request_the_password() {
-    let thief = Registry::start(Settings {
-        listen: ([127, 0, 0, 2], 0).into(),
-        ..Settings::default()
-    });
+    let thief =
+        Registry::start(Settings { listen: ([127, 0, 0, 2], 0).into(), ..Settings::default() });
     let thief = thief.await.unwrap();
-    for realm in [
-        format!("http://{}/token", thief.host()),
-        "ftp://x".to_owned(),
-        String::new(),
-    ] {
-        let settings = Settings {
-            realm: Some(realm.clone()),
-            ..bearer()
-        };
+    for realm in [format!("http://{}/token", thief.host()), "ftp://x".to_owned(), String::new()] {
+        let settings = Settings { realm: Some(realm.clone()), ..bearer() };
         let fixture = Fixture::with(settings).await;
         let error = fixture.pull(Some(&alice())).await.unwrap_err();
         assert!(!error.is_unavailable(), "{realm}: {error:?}");
@@ -206,43 +178,20 @@ async fn a_login_returns_an_identity_token() {
     assert_eq!(fixture.pull(Some(&token)).await.unwrap(), fixture.content);
     let last = fixture.requests(Endpoint::Token).pop().unwrap();
     assert_eq!(last.method, Method::POST);
-    assert!(
-        !last.has_credentials(),
-        "an identity token is not a password"
-    );
+    assert!(!last.has_credentials(), "an identity token is not a password");
 
-    let error = fixture
-        .client
-        .login(&host, &with_password("wrong"))
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error, Error::InvalidCredentials { .. }),
-        "{error:?}"
-    );
-    let revoked = Credentials::IdentityToken {
-        username: "alice".to_owned(),
-        token: "revoked".to_owned(),
-    };
-    assert!(
-        fixture
-            .client
-            .login(&host, &revoked)
-            .await
-            .unwrap_err()
-            .is_denied()
-    );
+    let error = fixture.client.login(&host, &with_password("wrong")).await.unwrap_err();
+    assert!(matches!(error, Error::InvalidCredentials { .. }), "{error:?}");
+    let revoked =
+        Credentials::IdentityToken { username: "alice".to_owned(), token: "revoked".to_owned() };
+    assert!(fixture.client.login(&host, &revoked).await.unwrap_err().is_denied());
     assert!(fixture.pull(Some(&revoked)).await.unwrap_err().is_denied());
 }
 
 #[tokio::test]
 async fn a_login_without_tokens_returns_the_password() {
     for auth in [Auth::None, Auth::Basic] {
-        let fixture = Fixture::with(Settings {
-            auth,
-            ..Settings::default()
-        })
-        .await;
+        let fixture = Fixture::with(Settings { auth, ..Settings::default() }).await;
         let host = fixture.registry.host();
         let stored = fixture.client.login(&host, &alice()).await.unwrap();
         assert_eq!(stored, alice());

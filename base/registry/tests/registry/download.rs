@@ -10,11 +10,7 @@ use crate::{Fixture, alice};
 
 /// Settings with a storage at another IP address.
 fn with_storage() -> Settings {
-    Settings {
-        storage: Some(([127, 0, 0, 2], 0).into()),
-        auth: Auth::Basic,
-        ..Settings::default()
-    }
+    Settings { storage: Some(([127, 0, 0, 2], 0).into()), auth: Auth::Basic, ..Settings::default() }
 }
 
 #[tokio::test]
@@ -38,15 +34,8 @@ async fn interrupted_downloads_continue() {
             fixture.registry.add_fault(fault);
         }
         let content = fixture.download(None).await;
-        assert!(
-            content.is_ok_and(|content| content == fixture.content),
-            "{faults:?}"
-        );
-        assert_eq!(
-            fixture.requests(Endpoint::Blob).len(),
-            requests,
-            "{faults:?}"
-        );
+        assert!(content.is_ok_and(|content| content == fixture.content), "{faults:?}");
+        assert_eq!(fixture.requests(Endpoint::Blob).len(), requests, "{faults:?}");
     }
 }
 
@@ -56,10 +45,7 @@ async fn silent_downloads_continue() {
         let fixture = Fixture::impatient(Settings::default()).await;
         fixture.registry.add_fault(fault);
         let content = fixture.download(None).await;
-        assert!(
-            content.is_ok_and(|content| content == fixture.content),
-            "{fault}"
-        );
+        assert!(content.is_ok_and(|content| content == fixture.content), "{fault}");
     }
 }
 
@@ -67,30 +53,17 @@ async fn silent_downloads_continue() {
 async fn only_missing_parts_are_requested() {
     let fixture = Fixture::new().await;
     fixture.registry.add_fault("cut=300000 times=2");
-    let mut download = fixture
-        .client
-        .download(&fixture.image, &fixture.layer, None);
+    let mut download = fixture.client.download(&fixture.image, &fixture.layer, None);
     while download.chunk().await.unwrap().is_some() {}
-    assert!(
-        download.reject(),
-        "a download without interruption can succeed"
-    );
+    assert!(download.reject(), "a download without interruption can succeed");
     let requests = fixture.requests(Endpoint::Blob);
-    let ranges: Vec<&str> = requests
-        .iter()
-        .map(|request| request.header("range"))
-        .collect();
+    let ranges: Vec<&str> = requests.iter().map(|request| request.header("range")).collect();
     assert_eq!(ranges, ["", "bytes=300000-", "bytes=600000-"]);
 }
 
 #[tokio::test]
 async fn wrong_sizes_are_refused() {
-    for fault in [
-        "short",
-        "long",
-        "short no-range",
-        "long no-header=content-length",
-    ] {
+    for fault in ["short", "long", "short no-range", "long no-header=content-length"] {
         let fixture = Fixture::new().await;
         fixture.registry.add_fault(fault);
         match fixture.download(None).await {
@@ -126,9 +99,7 @@ async fn downloads_without_progress_fail() {
 #[tokio::test]
 async fn a_rate_limit_pauses_all_requests_to_the_registry() {
     let fixture = Fixture::new().await;
-    fixture
-        .registry
-        .add_fault("status=429 header=retry-after:2 times=1");
+    fixture.registry.add_fault("status=429 header=retry-after:2 times=1");
     let start = Instant::now();
     let download = timeout(Duration::from_secs(1), fixture.download(None)).await;
     assert!(download.is_err(), "the download waits");
@@ -155,22 +126,13 @@ async fn redirects_carry_no_credentials() {
             fixture.registry.add_fault(&fault.replace("STORAGE", &url));
         }
         let content = fixture.download(Some(&alice())).await;
-        assert!(
-            content.is_ok_and(|content| content == fixture.content),
-            "{faults:?}"
-        );
+        assert!(content.is_ok_and(|content| content == fixture.content), "{faults:?}");
         let requests = fixture.requests(Endpoint::Storage);
         assert!(!requests.is_empty());
-        assert!(
-            !requests.iter().any(|request| request.has_credentials()),
-            "{faults:?}"
-        );
+        assert!(!requests.iter().any(|request| request.has_credentials()), "{faults:?}");
         // One request receives the challenge.
         let requests = fixture.requests(Endpoint::Blob).len();
-        assert!(
-            requests == blob_requests || requests == blob_requests + 1,
-            "{faults:?}"
-        );
+        assert!(requests == blob_requests || requests == blob_requests + 1, "{faults:?}");
     }
 }
 
@@ -186,13 +148,7 @@ async fn endless_redirects_are_refused() {
 #[tokio::test]
 async fn redirects_never_leave_https() {
     let identity = Authority::new().issue(&["127.0.0.1"]);
-    let settings = Settings {
-        tls: Some(Tls {
-            identity,
-            client_ca: None,
-        }),
-        ..Settings::default()
-    };
+    let settings = Settings { tls: Some(Tls { identity, client_ca: None }), ..Settings::default() };
     let fixture = Fixture::with(settings).await;
     let plain = Fixture::new().await;
     assert_eq!(fixture.download(None).await.unwrap(), fixture.content);

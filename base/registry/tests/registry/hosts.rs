@@ -28,16 +28,8 @@ impl Hub {
     }
 
     async fn with(options: Options) -> Self {
-        let start = |auth| {
-            Registry::start(Settings {
-                auth,
-                ..Settings::default()
-            })
-        };
-        let (hub, mirror) = (
-            start(Auth::Basic).await.unwrap(),
-            start(Auth::None).await.unwrap(),
-        );
+        let start = |auth| Registry::start(Settings { auth, ..Settings::default() });
+        let (hub, mirror) = (start(Auth::Basic).await.unwrap(), start(Auth::None).await.unwrap());
         for registry in [&hub, &mirror] {
             registry.push("library/web", "latest", &image());
         }
@@ -50,13 +42,7 @@ impl Hub {
             ..options
         });
         let image = "web".parse().unwrap();
-        Self {
-            hub,
-            mirror,
-            client,
-            image,
-            _settings: settings,
-        }
+        Self { hub, mirror, client, image, _settings: settings }
     }
 }
 
@@ -96,10 +82,7 @@ async fn the_registry_replaces_mirrors_with_faults() {
         assert!(found.is_ok(), "{fault}: {found:?}");
         assert!(!hub.hub.requests().is_empty(), "{fault}");
         let requests = hub.mirror.requests();
-        assert!(
-            !requests.iter().any(|request| request.has_credentials()),
-            "{fault}"
-        );
+        assert!(!requests.iter().any(|request| request.has_credentials()), "{fault}");
     }
 }
 
@@ -136,16 +119,10 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
     let settings = TempDir::new().unwrap();
     let file = settings.path().join("docker.io/hosts.toml");
     let server = format!("server = \"http://{}\"\n", hub.host());
-    let client = Client::new(Options {
-        host_dirs: vec![settings.path().to_owned()],
-        ..options()
-    });
+    let client = Client::new(Options { host_dirs: vec![settings.path().to_owned()], ..options() });
     let image: Reference = "web".parse().unwrap();
     mirror.add_fault("reset");
-    write(
-        &file,
-        &format!("{server}[host.\"http://{}\"]", mirror.host()),
-    );
+    write(&file, &format!("{server}[host.\"http://{}\"]", mirror.host()));
     let error = client.resolve(&image, None).await.unwrap_err();
     assert!(error.is_unavailable());
     for part in ["503", &format!("mirror {}: ", mirror.host())] {
@@ -157,13 +134,7 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
     client.resolve(&image, None).await.unwrap();
     assert_eq!(hub.requests().len(), 1);
     // With other settings, it comes first again.
-    write(
-        &file,
-        &format!(
-            "{server}[host.\"http://{}\"]\ndial_timeout = \"9s\"",
-            mirror.host()
-        ),
-    );
+    write(&file, &format!("{server}[host.\"http://{}\"]\ndial_timeout = \"9s\"", mirror.host()));
     hub.clear_requests();
     client.resolve(&image, None).await.unwrap();
     assert!(hub.requests().is_empty());
@@ -171,17 +142,11 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
 
 #[tokio::test]
 async fn registries_with_a_section_receive_credentials() {
-    let registry = Registry::start(Settings {
-        auth: Auth::Basic,
-        ..Settings::default()
-    });
+    let registry = Registry::start(Settings { auth: Auth::Basic, ..Settings::default() });
     let registry = registry.await.unwrap();
     registry.push("library/web", "latest", &image());
     let settings = TempDir::new().unwrap();
-    let client = Client::new(Options {
-        host_dirs: vec![settings.path().to_owned()],
-        ..options()
-    });
+    let client = Client::new(Options { host_dirs: vec![settings.path().to_owned()], ..options() });
     let (host, alice) = (registry.host(), alice());
     let section = format!("[host.\"http://{host}\"]\ncapabilities = [\"pull\", \"resolve\"]\n");
     let image = format!("{host}/library/web").parse().unwrap();
@@ -237,25 +202,17 @@ async fn pull_through_proxy(registry: &Registry, options: Options) -> String {
     });
     let image = "reg.example/test/web".parse().unwrap();
     let pulled = pull(&client, &image, None).await;
-    pulled
-        .err()
-        .map(|error| error.to_string())
-        .unwrap_or_default()
+    pulled.err().map(|error| error.to_string()).unwrap_or_default()
 }
 
 #[tokio::test]
 async fn insecure_registries_may_store_blobs_behind_plain_http() {
     let registry = Registry::start(Settings {
-        tls: Some(Tls {
-            identity: Identity::self_signed("127.0.0.1"),
-            client_ca: None,
-        }),
+        tls: Some(Tls { identity: Identity::self_signed("127.0.0.1"), client_ca: None }),
         ..Settings::default()
     });
-    let (registry, storage) = (
-        registry.await.unwrap(),
-        Registry::start(Settings::default()).await.unwrap(),
-    );
+    let (registry, storage) =
+        (registry.await.unwrap(), Registry::start(Settings::default()).await.unwrap());
     for registry in [&registry, &storage] {
         registry.push("test/web", "latest", &image());
     }
@@ -272,10 +229,7 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
     ));
     let error = download(&client, &image, layer, None).await.unwrap_err();
     assert!(error.to_string().contains("does not use HTTPS"), "{error}");
-    let client = Client::new(Options {
-        insecure_registries: vec![registry.host()],
-        ..options()
-    });
+    let client = Client::new(Options { insecure_registries: vec![registry.host()], ..options() });
     download(&client, &image, layer, None).await.unwrap();
 }
 
@@ -283,10 +237,7 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
 async fn certificates_are_verified() {
     let (authority, clients) = (Authority::new(), Authority::new());
     let settings = |name: &str| Settings {
-        tls: Some(Tls {
-            identity: authority.issue(&[name]),
-            client_ca: Some(clients.pem()),
-        }),
+        tls: Some(Tls { identity: authority.issue(&[name]), client_ca: Some(clients.pem()) }),
         ..Settings::default()
     };
     let registry = Registry::start(settings("reg.example")).await.unwrap();
@@ -295,10 +246,7 @@ async fn certificates_are_verified() {
 
     let directory = TempDir::new().unwrap();
     let file = |name: &str| directory.path().join("reg.example").join(name);
-    let with_directory = || Options {
-        host_dirs: vec![directory.path().to_owned()],
-        ..options()
-    };
+    let with_directory = || Options { host_dirs: vec![directory.path().to_owned()], ..options() };
     write(&file("ca.crt"), &authority.pem());
     let error = pull_through_proxy(&registry, with_directory()).await;
     assert!(error.contains("CertificateRequired"), "{error}");
@@ -310,34 +258,23 @@ async fn certificates_are_verified() {
     let other = Registry::start(settings("other.example")).await.unwrap();
     let error = pull_through_proxy(&other, with_directory()).await;
     assert!(error.contains("not valid for name"), "{error}");
-    let insecure = Options {
-        insecure_registries: vec!["reg.example".to_owned()],
-        ..with_directory()
-    };
+    let insecure =
+        Options { insecure_registries: vec!["reg.example".to_owned()], ..with_directory() };
     assert_eq!(pull_through_proxy(&other, insecure).await, "");
 }
 
 #[tokio::test]
 async fn self_signed_certificates_are_trusted_if_listed() {
     let start = async |identity: Identity| {
-        let tls = Some(Tls {
-            identity,
-            client_ca: None,
-        });
-        let settings = Settings {
-            tls,
-            ..Settings::default()
-        };
+        let tls = Some(Tls { identity, client_ca: None });
+        let settings = Settings { tls, ..Settings::default() };
         Registry::start(settings).await.unwrap()
     };
     let own = Identity::self_signed("reg.example");
     let directory = TempDir::new().unwrap();
     let ca = directory.path().join("reg.example/ca.crt");
     write(&ca, &own.certificate);
-    let options = || Options {
-        host_dirs: vec![directory.path().to_owned()],
-        ..options()
-    };
+    let options = || Options { host_dirs: vec![directory.path().to_owned()], ..options() };
     let registry = start(own).await;
     assert_eq!(pull_through_proxy(&registry, options()).await, "");
     let other = start(Identity::self_signed("reg.example")).await;
@@ -350,17 +287,12 @@ async fn plain_http_needs_permission() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let error = pull_through_proxy(&registry, options()).await;
     assert!(error.contains("--insecure-registry reg.example"), "{error}");
-    let of_command = Options {
-        insecure_advice: |_| "use --insecure".to_owned(),
-        ..options()
-    };
+    let of_command = Options { insecure_advice: |_| "use --insecure".to_owned(), ..options() };
     let error = pull_through_proxy(&registry, of_command).await;
     assert!(error.ends_with("plain HTTP, use --insecure"), "{error}");
     assert!(registry.requests().is_empty());
-    let insecure = || Options {
-        insecure_registries: vec!["http://reg.example/".to_owned()],
-        ..options()
-    };
+    let insecure =
+        || Options { insecure_registries: vec!["http://reg.example/".to_owned()], ..options() };
     assert_eq!(pull_through_proxy(&registry, insecure()).await, "");
 
     // A remote registry cannot make the client send requests to this machine.
@@ -369,9 +301,5 @@ async fn plain_http_needs_permission() {
     let error = pull_through_proxy(&registry, insecure()).await;
     assert!(error.contains("internal address"), "{error}");
     let requests = registry.requests();
-    assert!(
-        requests
-            .iter()
-            .all(|request| request.endpoint != Endpoint::Storage)
-    );
+    assert!(requests.iter().all(|request| request.endpoint != Endpoint::Storage));
 }

@@ -1,9 +1,6 @@
 //! The client with registries that have the habits and faults of real ones.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that cannot continue should stop"
-)]
+#![expect(clippy::unwrap_used, reason = "a test that cannot continue should stop")]
 
 // Other crates use this name too.
 extern crate swarm_registry as registry;
@@ -42,10 +39,7 @@ impl Fixture {
 
     /// A client with short time limits.
     async fn impatient(settings: Settings) -> Self {
-        Self {
-            client: Client::new(impatient_options()),
-            ..Self::with(settings).await
-        }
+        Self { client: Client::new(impatient_options()), ..Self::with(settings).await }
     }
 
     async fn with(settings: Settings) -> Self {
@@ -84,9 +78,7 @@ impl Fixture {
 fn image() -> TestImage {
     // Interruptions happen at positions that are no multiples of this period.
     let content = (0..=250).collect::<Vec<u8>>().repeat(6400);
-    TestImage::new()
-        .compression(Compression::None)
-        .layer(&[("data", content, 0o644)])
+    TestImage::new().compression(Compression::None).layer(&[("data", content, 0o644)])
 }
 
 fn reference(registry: &Registry, name: &str) -> Reference {
@@ -126,10 +118,7 @@ fn impatient_options() -> Options {
 }
 
 fn alice() -> Credentials {
-    Credentials::Password {
-        username: "alice".to_owned(),
-        password: "secret".to_owned(),
-    }
+    Credentials::Password { username: "alice".to_owned(), password: "secret".to_owned() }
 }
 
 async fn download(
@@ -157,8 +146,6 @@ async fn pull(
     let Document::Manifest(manifest) = manifest else {
         panic!("the test image is not an index");
     };
-    client
-        .document(image, &manifest.config, credentials)
-        .await?;
+    client.document(image, &manifest.config, credentials).await?;
     download(client, image, &manifest.layers[0], credentials).await
 }

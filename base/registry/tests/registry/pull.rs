@@ -15,9 +15,8 @@ async fn a_pull_needs_four_requests() {
     let fixture = Fixture::new().await;
     assert_eq!(fixture.pull(None).await.unwrap(), fixture.content);
     let requests = fixture.registry.requests();
-    let summary: Vec<_> = (requests.iter())
-        .map(|request| (request.method.as_str(), request.endpoint))
-        .collect();
+    let summary: Vec<_> =
+        (requests.iter()).map(|request| (request.method.as_str(), request.endpoint)).collect();
     let expected = [
         ("HEAD", Endpoint::Manifest),
         ("GET", Endpoint::Manifest),
@@ -27,10 +26,7 @@ async fn a_pull_needs_four_requests() {
     assert_eq!(summary, expected);
     assert!(requests[1].reference.starts_with("sha256:"));
     for request in &requests {
-        assert_eq!(
-            request.client, requests[0].client,
-            "one connection is enough"
-        );
+        assert_eq!(request.client, requests[0].client, "one connection is enough");
         assert_eq!(request.header("accept-encoding"), "identity");
         assert!(!request.has_credentials());
     }
@@ -65,31 +61,11 @@ async fn invalid_responses_are_refused() {
     let wrong_digest = format!("header=docker-content-digest:{other} method=HEAD");
     let long_header = format!("header=x-long:{} on=manifest", "x".repeat(100_000));
     let table: [(&str, Check, usize); 13] = [
-        (
-            "flip method=GET on=manifest",
-            |e| matches!(e, Error::WrongContent { .. }),
-            2,
-        ),
-        (
-            "flip on=blob",
-            |e| matches!(e, Error::WrongContent { .. }),
-            3,
-        ),
-        (
-            "endless method=GET on=manifest",
-            |e| matches!(e, Error::TooLarge { .. }),
-            2,
-        ),
-        (
-            "endless on=blob",
-            |e| matches!(e, Error::TooLarge { .. }),
-            3,
-        ),
-        (
-            "html=200",
-            |e| matches!(e, Error::InvalidResponse { .. }),
-            2,
-        ),
+        ("flip method=GET on=manifest", |e| matches!(e, Error::WrongContent { .. }), 2),
+        ("flip on=blob", |e| matches!(e, Error::WrongContent { .. }), 3),
+        ("endless method=GET on=manifest", |e| matches!(e, Error::TooLarge { .. }), 2),
+        ("endless on=blob", |e| matches!(e, Error::TooLarge { .. }), 3),
+        ("html=200", |e| matches!(e, Error::InvalidResponse { .. }), 2),
         ("missing on=manifest", Error::is_not_found, 2),
         ("missing on=blob", Error::is_not_found, 3),
         ("status=403", Error::is_denied, 2),
@@ -117,11 +93,7 @@ async fn silent_registries_time_out() {
     assert_eq!(fixture.pull(None).await.unwrap(), fixture.content);
     fixture.registry.clear_requests();
     fixture.registry.add_fault("hang");
-    let error = fixture
-        .client
-        .resolve(&fixture.image, None)
-        .await
-        .unwrap_err();
+    let error = fixture.client.resolve(&fixture.image, None).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
     assert_eq!(fixture.registry.requests().len(), 5);
 }
@@ -157,15 +129,11 @@ async fn digests_take_precedence_over_tags() {
     let fixture = Fixture::new().await;
     let digest = fixture.registry.push(IMAGE, "old", &image());
     fixture.registry.push(IMAGE, "latest", &TestImage::new());
-    let image: Reference = format!("{}:missing@{digest}", fixture.image)
-        .parse()
-        .unwrap();
+    let image: Reference = format!("{}:missing@{digest}", fixture.image).parse().unwrap();
     let layer = pull(&fixture.client, &image, None).await.unwrap();
     assert_eq!(layer, fixture.content);
     fixture.registry.add_fault("flip on=manifest");
-    fixture
-        .registry
-        .add_fault("no-header=docker-content-digest");
+    fixture.registry.add_fault("no-header=docker-content-digest");
     let error = pull(&fixture.client, &image, None).await.unwrap_err();
     assert!(matches!(error, Error::WrongContent { .. }), "{error:?}");
 }
@@ -202,32 +170,19 @@ async fn an_index_leads_to_the_image_of_a_platform() {
 async fn obsolete_images_are_explained() {
     let fixture = Fixture::new().await;
     let schema_1 = "application/vnd.docker.distribution.manifest.v1+prettyjws";
-    fixture
-        .registry
-        .add_fault(&format!("header=content-type:{schema_1}"));
-    let error = fixture
-        .client
-        .resolve(&fixture.image, None)
-        .await
-        .unwrap_err();
+    fixture.registry.add_fault(&format!("header=content-type:{schema_1}"));
+    let error = fixture.client.resolve(&fixture.image, None).await.unwrap_err();
     assert!(error.to_string().contains("schema 1"), "{error}");
 }
 
 #[tokio::test]
 async fn all_pages_of_tags_are_listed() {
-    let settings = Settings {
-        page_size: 2,
-        ..Settings::default()
-    };
+    let settings = Settings { page_size: 2, ..Settings::default() };
     let fixture = Fixture::with(settings).await;
     for tag in ["1.0", "1.1", "2"] {
-        fixture
-            .registry
-            .push_manifest(IMAGE, tag, OCI_MANIFEST, "{}");
+        fixture.registry.push_manifest(IMAGE, tag, OCI_MANIFEST, "{}");
     }
-    fixture
-        .registry
-        .add_fault("status=503 on=tags skip=1 times=1");
+    fixture.registry.add_fault("status=503 on=tags skip=1 times=1");
     let tags = fixture.client.tags(&fixture.image, None).await.unwrap();
     assert_eq!(tags, ["1.0", "1.1", "2", "latest"]);
     let missing = reference(&fixture.registry, "missing");
@@ -239,22 +194,8 @@ async fn all_pages_of_tags_are_listed() {
 async fn blobs_are_found() {
     let fixture = Fixture::new().await;
     let (client, image) = (&fixture.client, &fixture.image);
-    assert!(
-        client
-            .has_blob(image, fixture.layer.digest, None)
-            .await
-            .unwrap()
-    );
-    assert!(
-        !client
-            .has_blob(image, Digest::of(b"other"), None)
-            .await
-            .unwrap()
-    );
+    assert!(client.has_blob(image, fixture.layer.digest, None).await.unwrap());
+    assert!(!client.has_blob(image, Digest::of(b"other"), None).await.unwrap());
     let requests = fixture.requests(Endpoint::Blob);
-    assert!(
-        requests
-            .iter()
-            .all(|request| request.method == Method::HEAD)
-    );
+    assert!(requests.iter().all(|request| request.method == Method::HEAD));
 }

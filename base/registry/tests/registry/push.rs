@@ -37,52 +37,28 @@ impl Fixture {
         let image = reference(&self.registry, to);
         let from = mount_from.map(|name| reference(&self.registry, name));
         let (path, credentials) = (file.path(), alice());
-        (self.client)
-            .upload(
-                &image,
-                blob,
-                path,
-                from.as_ref(),
-                Some(&credentials),
-                &|_| {},
-            )
-            .await
+        (self.client).upload(&image, blob, path, from.as_ref(), Some(&credentials), &|_| {}).await
     }
 }
 
 #[tokio::test]
 async fn images_are_pushed_with_the_fewest_uploads() {
     for auth in [Auth::None, Auth::Basic, Auth::Bearer] {
-        let fixture = Fixture::with(Settings {
-            auth,
-            ..Settings::default()
-        })
-        .await;
+        let fixture = Fixture::with(Settings { auth, ..Settings::default() }).await;
         let (content, layer, file) = blob();
         let sent = fixture.upload("new", None, &layer, &file).await.unwrap();
         assert_eq!(sent, Uploaded::Sent);
-        assert_eq!(
-            fixture.registry.blob("new", &layer.digest).unwrap(),
-            content
-        );
+        assert_eq!(fixture.registry.blob("new", &layer.digest).unwrap(), content);
         let present = fixture.upload("new", None, &layer, &file).await.unwrap();
         assert_eq!(present, Uploaded::Present);
-        let mounted = fixture
-            .upload("other", Some("new"), &layer, &file)
-            .await
-            .unwrap();
+        let mounted = fixture.upload("other", Some("new"), &layer, &file).await.unwrap();
         assert_eq!(mounted, Uploaded::Mounted);
         fixture.registry.add_fault("no-mount");
-        let sent = fixture
-            .upload("third", Some("new"), &layer, &file)
-            .await
-            .unwrap();
+        let sent = fixture.upload("third", Some("new"), &layer, &file).await.unwrap();
         assert_eq!(sent, Uploaded::Sent);
         // A registry that does not mount starts a normal upload, which is used.
         let starts = fixture.requests(Endpoint::Upload);
-        let starts = starts
-            .iter()
-            .filter(|request| request.repository == "third");
+        let starts = starts.iter().filter(|request| request.repository == "third");
         let starts = starts.filter(|request| request.method == Method::POST);
         assert_eq!(starts.count(), 1);
 
@@ -114,10 +90,7 @@ async fn interrupted_uploads_start_again() {
         let (_content, layer, file) = blob();
         let sent = fixture.upload("new", None, &layer, &file).await;
         assert!(matches!(sent, Ok(Uploaded::Sent)), "{fault}: {sent:?}");
-        assert!(
-            fixture.registry.blob("new", &layer.digest).is_some(),
-            "{fault}"
-        );
+        assert!(fixture.registry.blob("new", &layer.digest).is_some(), "{fault}");
     }
 }
 
@@ -130,14 +103,8 @@ async fn refused_uploads_are_final() {
     };
     let fixture = Fixture::with(settings).await;
     let (_content, layer, file) = blob();
-    let error = fixture
-        .upload(IMAGE, None, &layer, &file)
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error, Error::Denied { action: "push", .. }),
-        "{error:?}"
-    );
+    let error = fixture.upload(IMAGE, None, &layer, &file).await.unwrap_err();
+    assert!(matches!(error, Error::Denied { action: "push", .. }), "{error:?}");
     let requests = fixture.registry.requests();
     assert!(requests.iter().all(|request| request.method != Method::PUT));
 
@@ -164,11 +131,7 @@ async fn changed_files_are_not_uploaded() {
 
 #[tokio::test]
 async fn uploads_follow_redirects_without_credentials() {
-    let fixture = Fixture::with(Settings {
-        auth: Auth::Basic,
-        ..Settings::default()
-    })
-    .await;
+    let fixture = Fixture::with(Settings { auth: Auth::Basic, ..Settings::default() }).await;
     let other = Fixture::new().await.registry;
     fixture.registry.add_fault(&format!(
         "redirect=http://{}/v2/new/blobs/uploads/ on=upload method=POST",
@@ -191,9 +154,7 @@ async fn other_hosts_receive_uploads_without_credentials() {
     };
     let fixture = Fixture::with(settings).await;
     let location = format!("http://{}/upload?id=1", fixture.registry.storage());
-    fixture
-        .registry
-        .add_fault(&format!("header=location:{location} on=upload method=POST"));
+    fixture.registry.add_fault(&format!("header=location:{location} on=upload method=POST"));
     let (_content, layer, file) = blob();
     // The storage of the test registry does not accept uploads.
     let refused = fixture.upload("new", None, &layer, &file).await;

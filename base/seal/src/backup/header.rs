@@ -30,10 +30,7 @@ pub(crate) struct Cost {
 
 impl Cost {
     /// The second recommendation of RFC 9106: 64 MiB and 3 passes.
-    pub(crate) const DEFAULT: Self = Self {
-        memory_kib: 64 << 10,
-        passes: 3,
-    };
+    pub(crate) const DEFAULT: Self = Self { memory_kib: 64 << 10, passes: 3 };
 }
 
 /// The readable part of a backup file.
@@ -88,9 +85,7 @@ impl Header {
     /// If the file is not a backup, too short, damaged, or of a newer format.
     pub fn read(file: &mut impl Read) -> Result<Self, Error> {
         let mut bytes = Vec::new();
-        file.by_ref()
-            .take(FIXED_BYTES as u64)
-            .read_to_end(&mut bytes)?;
+        file.by_ref().take(FIXED_BYTES as u64).read_to_end(&mut bytes)?;
         if !bytes.starts_with(MAGIC) {
             return Err(Error::NotBackup);
         }
@@ -98,9 +93,7 @@ impl Header {
             let known = FORMAT;
             return Err(Error::NewerFormat { found, known });
         }
-        let id_bytes = bytes
-            .get(FIXED_BYTES - 1)
-            .map_or(0, |length| (*length).into());
+        let id_bytes = bytes.get(FIXED_BYTES - 1).map_or(0, |length| (*length).into());
         let expected = FIXED_BYTES + id_bytes + 2 * DIGEST_BYTES;
         let rest = expected - bytes.len().min(FIXED_BYTES);
         file.by_ref().take(rest as u64).read_to_end(&mut bytes)?;
@@ -148,11 +141,7 @@ impl Header {
         let id = self.cluster_id.as_bytes();
         let mut bytes = Vec::with_capacity(FIXED_BYTES + id.len() + 2 * DIGEST_BYTES);
         bytes.extend_from_slice(MAGIC);
-        bytes.push(if self.has_images {
-            FORMAT
-        } else {
-            FORMAT_WITHOUT_IMAGES
-        });
+        bytes.push(if self.has_images { FORMAT } else { FORMAT_WITHOUT_IMAGES });
         bytes.extend_from_slice(&self.cost.memory_kib.to_be_bytes());
         bytes.extend_from_slice(&self.cost.passes.to_be_bytes());
         bytes.extend_from_slice(&self.salt);
@@ -175,10 +164,7 @@ impl Header {
             .hash_password_into(secret, &self.salt, &mut *derived)
             .map_err(failed)?;
         let (cipher, check) = derived.split_at(32);
-        let mut keys = Keys {
-            cipher: Zeroizing::new([0; 32]),
-            digest: digest(check),
-        };
+        let mut keys = Keys { cipher: Zeroizing::new([0; 32]), digest: digest(check) };
         keys.cipher.copy_from_slice(cipher);
         Ok(keys)
     }

@@ -38,10 +38,7 @@ impl ImageEncryptor {
         self.pending.extend_from_slice(data);
         let mut encrypted = Vec::new();
         while self.pending.len() >= CHUNK_BYTES {
-            let payload = Payload {
-                msg: &self.pending[..CHUNK_BYTES],
-                aad: &self.header,
-            };
+            let payload = Payload { msg: &self.pending[..CHUNK_BYTES], aad: &self.header };
             let chunk = self.cipher.encrypt_next(payload);
             encrypted.extend(chunk.map_err(|_| too_large())?);
             self.pending.drain(..CHUNK_BYTES);
@@ -51,10 +48,7 @@ impl ImageEncryptor {
 
     /// Returns the last bytes of the file.
     pub fn finish(self) -> Result<Vec<u8>, Error> {
-        let payload = Payload {
-            msg: &self.pending,
-            aad: &self.header,
-        };
+        let payload = Payload { msg: &self.pending, aad: &self.header };
         self.cipher.encrypt_last(payload).map_err(|_| too_large())
     }
 }
@@ -87,20 +81,11 @@ impl<R: Read> ImageDecryptor<R> {
         };
         let full = CHUNK_BYTES + TAG_BYTES;
         let mut encrypted = Vec::with_capacity(full);
-        self.file
-            .by_ref()
-            .take(full as u64)
-            .read_to_end(&mut encrypted)?;
-        let payload = Payload {
-            msg: &encrypted,
-            aad: &self.header,
-        };
+        self.file.by_ref().take(full as u64).read_to_end(&mut encrypted)?;
+        let payload = Payload { msg: &encrypted, aad: &self.header };
         let damaged = || Error::Damaged("its images are incomplete or have changed");
         if encrypted.len() < full {
-            return cipher
-                .decrypt_last(payload)
-                .map(Some)
-                .map_err(|_| damaged());
+            return cipher.decrypt_last(payload).map(Some).map_err(|_| damaged());
         }
         let chunk = cipher.decrypt_next(payload).map_err(|_| damaged())?;
         self.cipher = Some(cipher);

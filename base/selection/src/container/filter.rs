@@ -28,15 +28,8 @@ const KEYS: &[&str] = &[
 ];
 
 /// Names of the states.
-const STATES: &[&str] = &[
-    "created",
-    "running",
-    "paused",
-    "restarting",
-    "exited",
-    "removing",
-    "dead",
-];
+const STATES: &[&str] =
+    &["created", "running", "paused", "restarting", "exited", "removing", "dead"];
 
 /// The filters that only have these values.
 const CHOICES: [(&str, &[&str]); 3] = [
@@ -66,12 +59,7 @@ impl<'a> Selection<'a> {
                 return Err(invalid(key, text, &problem));
             }
         }
-        let patterns = |key| {
-            filters
-                .values(key)
-                .map(|text| Regex::new(text).ok())
-                .collect()
-        };
+        let patterns = |key| filters.values(key).map(|text| Regex::new(text).ok()).collect();
         for text in filters.values("exited") {
             let number = text.parse::<i32>();
             number.map_err(|_| invalid("exited", text, "it must be an exit code"))?;
@@ -94,18 +82,13 @@ impl<'a> Selection<'a> {
 
     /// Whether [`Self::apply`] needs the containers that do not run. Filters can refer to them.
     pub fn needs_all(&self) -> bool {
-        let mut others = self
-            .filters
-            .values("before")
-            .chain(self.filters.values("since"));
+        let mut others = self.filters.values("before").chain(self.filters.values("since"));
         self.shows_all || others.next().is_some()
     }
 
     /// Whether [`Self::apply`] needs the IDs of networks and the targets of mounts.
     pub fn needs_details(&self) -> bool {
-        ["network", "volume"]
-            .iter()
-            .any(|key| self.filters.values(key).next().is_some())
+        ["network", "volume"].iter().any(|key| self.filters.values(key).next().is_some())
     }
 
     /// Keeps the containers that match all filters, the newest first.
@@ -194,11 +177,7 @@ fn has_port(container: &Container, value: &str, is_published: bool) -> bool {
         return false;
     };
     container.ports.iter().any(|port| {
-        let number = if is_published {
-            port.published_port
-        } else {
-            port.target_port
-        };
+        let number = if is_published { port.published_port } else { port.target_port };
         range.protocol == port.protocol && (range.first..=range.last).contains(&u32::from(number))
     })
 }
@@ -229,11 +208,7 @@ impl PortRange {
 /// Creation time of a container, given by name, ID or ID prefix.
 fn created(containers: &[Container], key: &str) -> Result<Timestamp, Error> {
     let by_name = containers.iter().find(|container| container.name == key);
-    let by_id = || {
-        containers
-            .iter()
-            .find(|container| container.id.starts_with(key))
-    };
+    let by_id = || containers.iter().find(|container| container.id.starts_with(key));
     let found = by_name.or_else(by_id);
     let missing = || Error::NoContainer(key.to_owned());
     found.map(|container| container.created).ok_or_else(missing)
@@ -247,11 +222,8 @@ mod tests {
     use crate::container::State;
 
     fn containers() -> Vec<Container> {
-        let port = PublishedPort {
-            target_port: 80,
-            published_port: 8080,
-            ..PublishedPort::default()
-        };
+        let port =
+            PublishedPort { target_port: 80, published_port: 8080, ..PublishedPort::default() };
         let web = Container {
             id: "a".repeat(64),
             name: "web".to_owned(),
@@ -327,11 +299,7 @@ mod tests {
             let mut all = containers();
             let selected = Selection::new(&given, true, None);
             let selected = selected.and_then(|selection| selection.apply(&mut all));
-            let ids: String = all
-                .iter()
-                .rev()
-                .map(|container| &container.id[..1])
-                .collect();
+            let ids: String = all.iter().rev().map(|container| &container.id[..1]).collect();
             match (selected, expected) {
                 (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),
                 (Err(error), Err(words)) => {

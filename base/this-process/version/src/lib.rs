@@ -31,19 +31,14 @@ pub fn version(_: TokenStream) -> TokenStream {
             let _ = write!(code, "const _: &[u8] = include_bytes!({file:?});");
         }
     }
-    format!("{{ {code} {version:?} }}")
-        .parse()
-        .expect("the code is valid")
+    format!("{{ {code} {version:?} }}").parse().expect("the code is valid")
 }
 
 fn version_of(package: &Path) -> String {
     // A source archive can be unpacked in the repository of something else.
     let head = git(package, &["ls-files", "--error-unmatch", "Cargo.toml"])
         .and_then(|_| git(package, &["rev-parse", "HEAD"]));
-    let tagged = git(
-        package,
-        &["rev-parse", &format!("refs/tags/v{RELEASE}^{{commit}}")],
-    );
+    let tagged = git(package, &["rev-parse", &format!("refs/tags/v{RELEASE}^{{commit}}")]);
     match head {
         None => format!("{RELEASE}+unknown"),
         Some(_) if head == tagged => RELEASE.to_owned(),
@@ -52,11 +47,7 @@ fn version_of(package: &Path) -> String {
 }
 
 fn git(dir: &Path, arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git")
-        .current_dir(dir)
-        .args(arguments)
-        .output()
-        .ok()?;
+    let output = Command::new("git").current_dir(dir).args(arguments).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     output.status.success().then(|| text.trim().to_owned())
 }

@@ -55,14 +55,8 @@ impl Files {
     /// A certificate from another CA, with these extensions.
     fn issued(&self, name: &str, issuer: &str, extensions: &str) {
         self.write("extensions", extensions);
-        self.openssl(&format!(
-            "req {KEY} -keyout {name}.key -out request -subj /CN={name}"
-        ));
-        let version = if extensions.is_empty() {
-            ""
-        } else {
-            "-extfile extensions"
-        };
+        self.openssl(&format!("req {KEY} -keyout {name}.key -out request -subj /CN={name}"));
+        let version = if extensions.is_empty() { "" } else { "-extfile extensions" };
         self.openssl(&format!(
             "x509 -req -days 9 -in request -CA {issuer}.crt -CAkey {issuer}.key -CAcreateserial \
              -out {name}.crt {version}"
@@ -103,10 +97,9 @@ fn self_signed_certificates_are_trusted_only_if_listed() {
     let error = files.verify("other.crt", "other.crt");
     assert!(error.contains("not valid for name"), "{error}");
     let now = UnixTime::now().as_secs();
-    for (seconds, problem) in [
-        (now - HOUR.as_secs(), "not valid yet"),
-        (now + 240 * HOUR.as_secs(), "expired"),
-    ] {
+    for (seconds, problem) in
+        [(now - HOUR.as_secs(), "not valid yet"), (now + 240 * HOUR.as_secs(), "expired")]
+    {
         let at = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let error = files.verify_at("own.crt", "own.crt", at);
         assert!(error.contains(problem), "{error}");
@@ -122,11 +115,7 @@ fn certificates_of_servers_only_vouch_for_themselves() {
     files.issued("own", "ca", &server);
     files.issued("second", "ca", &server);
     files.issued("fake", "own", NAME);
-    files.issued(
-        "client",
-        "ca",
-        &format!("{NAME}extendedKeyUsage=clientAuth"),
-    );
+    files.issued("client", "ca", &format!("{NAME}extendedKeyUsage=clientAuth"));
     assert_eq!(files.verify("own.crt", "own.crt"), "");
     for (server, trusted) in [("second.crt", "own.crt"), ("fake.crt", "own.crt")] {
         let error = files.verify(server, trusted);
@@ -146,10 +135,7 @@ fn chains_are_verified() {
     files.self_signed("other", "Root");
     files.issued("middle", "root", CA);
     files.issued("server", "middle", SERVER);
-    files.write(
-        "chain.crt",
-        files.read("server.crt") + &files.read("middle.crt"),
-    );
+    files.write("chain.crt", files.read("server.crt") + &files.read("middle.crt"));
     assert_eq!(files.verify("chain.crt", "root.crt"), "");
     assert_eq!(files.verify("server.crt", "middle.crt"), "");
     assert_eq!(files.verify("server.crt", "chain.crt"), "");
@@ -203,9 +189,7 @@ fn client_certificates_of_version_1_are_used() {
     let combine = |certificate: &str, key: &str| {
         let [certificate, key] =
             [certificate, key].map(|name| PemFile::read(&files.path(name)).expect("read"));
-        client_certificate(&certificate, &key)
-            .err()
-            .map(|error| error.reason)
+        client_certificate(&certificate, &key).err().map(|error| error.reason)
     };
     assert_eq!(combine("client.crt", "client.key"), None);
     assert_eq!(combine("ca.crt", "ca.key"), None);

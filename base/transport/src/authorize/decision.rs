@@ -105,10 +105,7 @@ impl AccessRequest<'_> {
         if allowed.contains(&Caller::Anyone) || allowed.contains(&caller) {
             Ok(origin)
         } else {
-            Err(Denial::NotAllowed {
-                operation: self.operation.to_owned(),
-                caller,
-            })
+            Err(Denial::NotAllowed { operation: self.operation.to_owned(), caller })
         }
     }
 
@@ -121,10 +118,7 @@ impl AccessRequest<'_> {
             CallerIdentity::Client(client) => CallerIdentity::Client(self.check_client(client)?),
             CallerIdentity::Local(local) if local.is_allowed => CallerIdentity::Local(local),
             CallerIdentity::Local(local) => {
-                return Err(Denial::LocalUser {
-                    uid: local.uid,
-                    pid: local.pid,
-                });
+                return Err(Denial::LocalUser { uid: local.uid, pid: local.pid });
             }
         };
         Ok(Origin { peer, ..origin })

@@ -34,18 +34,12 @@ pub(super) fn restore(via: &Origin, header: &HeaderValue) -> Result<Origin, Deni
         | CallerIdentity::Client(_)
         | CallerIdentity::Anonymous
         | CallerIdentity::Local(_) => {
-            return Err(Denial::ForwardedBy {
-                caller: via.peer.caller(),
-            });
+            return Err(Denial::ForwardedBy { caller: via.peer.caller() });
         }
     };
     let text = header.to_str().map_err(|_| Denial::ForwardedMalformed)?;
     let (peer, remote_addr) = decode(text).ok_or(Denial::ForwardedMalformed)?;
-    Ok(Origin {
-        peer,
-        remote_addr,
-        forwarded_by: Some(forwarder.node_id),
-    })
+    Ok(Origin { peer, remote_addr, forwarded_by: Some(forwarder.node_id) })
 }
 
 fn encode(origin: &Origin) -> String {
@@ -61,10 +55,7 @@ fn encode(origin: &Origin) -> String {
         ),
         CallerIdentity::Local(local) => {
             let is_allowed = u8::from(local.is_allowed);
-            format!(
-                "local/{}/{}/{}/{is_allowed}",
-                local.uid, local.gid, local.pid
-            )
+            format!("local/{}/{}/{}/{is_allowed}", local.uid, local.gid, local.pid)
         }
     };
     match origin.remote_addr {

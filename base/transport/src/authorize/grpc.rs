@@ -68,10 +68,7 @@ impl<S> Layer<S> for Authorize {
     type Service = Authorized<S>;
 
     fn layer(&self, inner: S) -> Authorized<S> {
-        Authorized {
-            inner,
-            policy: Arc::clone(&self.policy),
-        }
+        Authorized { inner, policy: Arc::clone(&self.policy) }
     }
 }
 

@@ -43,11 +43,9 @@ impl Rates {
             CallerIdentity::Node(node) => {
                 (PeerKey::Node(node.node_id), KNOWN_BURST, KNOWN_PER_SECOND)
             }
-            CallerIdentity::Client(client) => (
-                PeerKey::Client(client.client_id),
-                KNOWN_BURST,
-                KNOWN_PER_SECOND,
-            ),
+            CallerIdentity::Client(client) => {
+                (PeerKey::Client(client.client_id), KNOWN_BURST, KNOWN_PER_SECOND)
+            }
             CallerIdentity::Anonymous => match origin.remote_addr {
                 Some(addr) => {
                     let key = PeerKey::Address(subscriber(addr.ip()));
@@ -65,9 +63,7 @@ impl Rates {
             }
         }
         let bucket = buckets.entry(key);
-        bucket
-            .or_insert_with(|| Bucket::new(burst, per_second, now))
-            .take(now)
+        bucket.or_insert_with(|| Bucket::new(burst, per_second, now)).take(now)
     }
 }
 

@@ -196,27 +196,19 @@ async fn connect(addr: &str, options: &DialOptions, dialler: Connector) -> Resul
     endpoint(addr, options)?
         .connect_with_connector(service)
         .await
-        .map_err(|source| Error::Unreachable {
-            addr: addr.to_owned(),
-            source,
-        })
+        .map_err(|source| Error::Unreachable { addr: addr.to_owned(), source })
 }
 
 /// The scheme is `http` because TLS is part of the connector, not of tonic.
 fn endpoint(addr: &str, options: &DialOptions) -> Result<Endpoint, Error> {
     let mut endpoint = Endpoint::from_shared(format!("http://{addr}"))
-        .map_err(|source| Error::Address {
-            addr: addr.to_owned(),
-            source,
-        })?
+        .map_err(|source| Error::Address { addr: addr.to_owned(), source })?
         .connect_timeout(options.connect_timeout)
         .max_frame_size(options.is_bulk.then_some(BULK_BYTES))
         .keep_alive_timeout(options.keepalive_timeout)
         .keep_alive_while_idle(options.keepalive_while_idle);
     if let Some(bytes) = options.window_bytes {
-        endpoint = endpoint
-            .initial_stream_window_size(bytes)
-            .initial_connection_window_size(bytes);
+        endpoint = endpoint.initial_stream_window_size(bytes).initial_connection_window_size(bytes);
     }
     if let Some(interval) = options.keepalive_interval {
         endpoint = endpoint.http2_keep_alive_interval(interval);
@@ -249,10 +241,9 @@ impl Connector {
     }
 
     async fn within<T>(&self, after: Duration, work: impl Future<Output = T>) -> Result<T, Error> {
-        timeout(after, work).await.map_err(|_| Error::Timeout {
-            addr: self.addr.to_string(),
-            after,
-        })
+        timeout(after, work)
+            .await
+            .map_err(|_| Error::Timeout { addr: self.addr.to_string(), after })
     }
 
     async fn handshake(&self) -> Result<Stream, Error> {
@@ -267,10 +258,7 @@ impl Connector {
                 (Arc::clone(config), meant)
             }
         };
-        let connect = |source| Error::Connect {
-            addr: addr(),
-            source,
-        };
+        let connect = |source| Error::Connect { addr: addr(), source };
         let connecting = TcpStream::connect(&*self.addr);
         let stream = self.within(self.tcp_limit, connecting).await?;
         let stream = stream.map_err(connect)?;
@@ -287,16 +275,9 @@ impl Connector {
         let stream = TlsConnector::from(config)
             .connect(name, stream)
             .await
-            .map_err(|source| Error::Handshake {
-                addr: addr(),
-                source,
-            })?;
+            .map_err(|source| Error::Handshake { addr: addr(), source })?;
         if let Some((expect, cluster_id)) = ours {
-            let leaf = stream
-                .get_ref()
-                .1
-                .peer_certificates()
-                .and_then(<[_]>::first);
+            let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             self.check(leaf, expect, cluster_id)?;
         }
         Ok(stream)
@@ -311,18 +292,12 @@ impl Connector {
     ) -> Result<(), Error> {
         let addr = || self.addr.to_string();
         let der = leaf.map_or(&[][..], |der| der.as_ref());
-        let found = NodeIdentity::from_certificate(der).map_err(|source| Error::Certificate {
-            addr: addr(),
-            source,
-        })?;
+        let found = NodeIdentity::from_certificate(der)
+            .map_err(|source| Error::Certificate { addr: addr(), source })?;
         if expected.is_met_by(&found) && found.cluster_id == cluster_id {
             Ok(())
         } else {
-            Err(Error::WrongPeer {
-                addr: addr(),
-                found: Box::new(found),
-                expected,
-            })
+            Err(Error::WrongPeer { addr: addr(), found: Box::new(found), expected })
         }
     }
 }

@@ -84,9 +84,7 @@ pub(super) fn bootstrap_client() -> Result<Arc<ClientConfig>, Error> {
     let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyChain {
-            provider: crypto_provider(),
-        }))
+        .with_custom_certificate_verifier(Arc::new(AnyChain { provider: crypto_provider() }))
         .with_no_client_auth();
     Ok(finish_client(config))
 }
@@ -131,17 +129,10 @@ impl ServerCertVerifier for AnyChain {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            cert,
-            dss,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -42,26 +42,11 @@ impl TlsConn {
         remote_addr: SocketAddr,
         connections: &Connections,
     ) -> Result<Self, Error> {
-        let leaf = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(<[_]>::first);
-        let peer = leaf
-            .map(|der| PeerCertificate::from_certificate(der))
-            .transpose()?;
+        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let peer = leaf.map(|der| PeerCertificate::from_certificate(der)).transpose()?;
         let key = leaf.map(|der| key_digest(der)).transpose()?;
         let guard = connections.enter(peer, remote_addr.ip(), Instant::now());
         let line = Arc::clone(guard.line());
-        Ok(Self {
-            stream,
-            info: ConnInfo {
-                remote_addr,
-                peer,
-                key,
-                line,
-            },
-            guard: Some(guard),
-        })
+        Ok(Self { stream, info: ConnInfo { remote_addr, peer, key, line }, guard: Some(guard) })
     }
 }

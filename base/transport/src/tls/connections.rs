@@ -102,9 +102,7 @@ pub(crate) struct ConnectionGuard {
 
 impl std::fmt::Debug for ConnectionGuard {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("ConnectionGuard")
-            .field(&self.number)
-            .finish()
+        f.debug_tuple("ConnectionGuard").field(&self.number).finish()
     }
 }
 
@@ -128,20 +126,13 @@ impl Connections {
     /// Creates an empty list. `registry` determines the status of each certificate.
     #[must_use]
     pub fn new(registry: Registry) -> Self {
-        Self {
-            registry,
-            manager_max: PER_MANAGER_MAX,
-            open: Arc::default(),
-        }
+        Self { registry, manager_max: PER_MANAGER_MAX, open: Arc::default() }
     }
 
     /// Sets the maximum number of connections per manager.
     #[must_use]
     pub fn with_manager_max(self, manager_max: usize) -> Self {
-        Self {
-            manager_max,
-            ..self
-        }
+        Self { manager_max, ..self }
     }
 
     /// Number of open connections.
@@ -159,27 +150,15 @@ impl Connections {
         let owner = owner(certified.as_ref(), from);
         // Connections with a rejected certificate are accepted, so that each request returns the
         // reason.
-        let verdict = certified
-            .as_ref()
-            .map_or(CertificateStatus::Good, |it| (self.registry)(it));
+        let verdict = certified.as_ref().map_or(CertificateStatus::Good, |it| (self.registry)(it));
         let line = Arc::<ConnectionState>::default();
         let mut open = lock(&self.open);
         open.make_room(owner, self.manager_max);
         open.last += 1;
         let number = open.last;
-        let entry = Entry {
-            owner,
-            certified,
-            verdict,
-            since: now,
-            line: Arc::clone(&line),
-        };
+        let entry = Entry { owner, certified, verdict, since: now, line: Arc::clone(&line) };
         open.by_age.insert(number, entry);
-        ConnectionGuard {
-            number,
-            open: Arc::clone(&self.open),
-            line,
-        }
+        ConnectionGuard { number, open: Arc::clone(&self.open), line }
     }
 
     /// Closes the connections of nodes and clients that were removed, demoted or revoked since the

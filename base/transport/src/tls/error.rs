@@ -126,9 +126,8 @@ fn find_rustls<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Er
     if let Some(found) = error.downcast_ref::<rustls::Error>() {
         return Some(found);
     }
-    let wrapped: &'a (dyn StdError + 'static) = error
-        .downcast_ref::<io::Error>()
-        .and_then(io::Error::get_ref)?;
+    let wrapped: &'a (dyn StdError + 'static) =
+        error.downcast_ref::<io::Error>().and_then(io::Error::get_ref)?;
     find_rustls(wrapped)
 }
 

@@ -31,21 +31,13 @@ struct FairQueue<T> {
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self {
-            lines: BTreeMap::new(),
-            turns: VecDeque::new(),
-            len: 0,
-        }
+        Self { lines: BTreeMap::new(), turns: VecDeque::new(), len: 0 }
     }
 }
 
 impl<T> Default for HandshakeQueue<T> {
     fn default() -> Self {
-        Self {
-            preferred: FairQueue::default(),
-            others: FairQueue::default(),
-            turns: 0,
-        }
+        Self { preferred: FairQueue::default(), others: FairQueue::default(), turns: 0 }
     }
 }
 
@@ -56,11 +48,7 @@ impl<T> HandshakeQueue<T> {
 
     /// Adds a connection to the FIFO of its address.
     pub(super) fn push(&mut self, addr: IpAddr, is_preferred: bool, connection: T) {
-        let lines = if is_preferred {
-            &mut self.preferred
-        } else {
-            &mut self.others
-        };
+        let lines = if is_preferred { &mut self.preferred } else { &mut self.others };
         lines.push(addr, connection);
     }
 
@@ -138,10 +126,7 @@ mod tests {
         waiting.push(addr(2), false, 7777);
         let first: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
         assert_eq!(first.len(), WAITING_PER_ADDRESS_MAX + 1);
-        assert_eq!(
-            first[1], 7777,
-            "the other address is served second at the latest"
-        );
+        assert_eq!(first[1], 7777, "the other address is served second at the latest");
         assert_eq!(first[0], 5000 - WAITING_PER_ADDRESS_MAX);
         assert!(waiting.is_empty());
     }

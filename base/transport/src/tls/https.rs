@@ -34,16 +34,10 @@ impl Tls {
             addr: addr(),
             source: std::io::ErrorKind::InvalidInput.into(),
         })?;
-        let connect = |source| Error::Connect {
-            addr: addr(),
-            source,
-        };
+        let connect = |source| Error::Connect { addr: addr(), source };
         let stream = background::dial_host(host, port).await.map_err(connect)?;
         socket::tune(&stream).map_err(connect)?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream);
-        connected.await.map_err(|source| Error::Handshake {
-            addr: addr(),
-            source,
-        })
+        connected.await.map_err(|source| Error::Handshake { addr: addr(), source })
     }
 }

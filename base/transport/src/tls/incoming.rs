@@ -81,10 +81,7 @@ pub fn incoming(
         expiry: interval(EXPIRE_PERIOD),
     };
     futures::stream::unfold(accepting, |mut accepting| async {
-        accepting
-            .next()
-            .await
-            .map(|connection| (Ok(connection), accepting))
+        accepting.next().await.map(|connection| (Ok(connection), accepting))
     })
 }
 
@@ -156,11 +153,7 @@ impl<T: ServerTls> AcceptLoop<T> {
         }
         let (tls, connections) = (self.tls.clone(), self.admission.connections.clone());
         // Reads bypass a buffer that is smaller than they are.
-        let capacity = if self.admission.is_bulk {
-            super::BULK_BYTES
-        } else {
-            1
-        };
+        let capacity = if self.admission.is_bulk { super::BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);
         let handle = self.handshakes.spawn(async move {
             let done = handshake(stream, remote_addr, &tls, &connections).await;
@@ -173,10 +166,7 @@ impl<T: ServerTls> AcceptLoop<T> {
     fn log_failure(&mut self, remote_addr: SocketAddr, error: &Error) {
         let source = std::error::Error::source(error).map(ToString::to_string);
         let is_rejection = matches!(error, Error::Certificate { .. })
-            || matches!(
-                refusal(error),
-                Some(CertificateRejection::TheirCertificate(_))
-            );
+            || matches!(refusal(error), Some(CertificateRejection::TheirCertificate(_)));
         if !is_rejection {
             tracing::debug!(%remote_addr, %error, source, "handshake failed");
         } else if let Some(unlogged) = self.rejections.record(Instant::now()) {
@@ -213,10 +203,7 @@ async fn handshake(
             let _ = timeout(CLOSE_TIMEOUT, close_gracefully(stream.into_inner())).await;
             Err(Error::Handshake { addr, source })
         }
-        Err(_) => Err(Error::Timeout {
-            addr,
-            after: HANDSHAKE_TIMEOUT,
-        }),
+        Err(_) => Err(Error::Timeout { addr, after: HANDSHAKE_TIMEOUT }),
     }
 }
 

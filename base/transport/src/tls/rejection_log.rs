@@ -18,9 +18,8 @@ impl RejectionLog {
     /// Records a rejected connection. Returns the number of unlogged ones before it if it must be
     /// logged.
     pub(super) fn record(&mut self, now: Instant) -> Option<u64> {
-        let is_due = self
-            .logged_at
-            .is_none_or(|logged_at| now.duration_since(logged_at) >= INTERVAL);
+        let is_due =
+            self.logged_at.is_none_or(|logged_at| now.duration_since(logged_at) >= INTERVAL);
         if is_due {
             self.logged_at = Some(now);
             return Some(std::mem::take(&mut self.unlogged));

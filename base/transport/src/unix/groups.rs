@@ -1,9 +1,6 @@
 //! Groups of the process on the other end of a socket (`SO_PEERGROUPS`), for which no safe wrapper
 //! exists.
-#![allow(
-    unsafe_code,
-    reason = "one getsockopt that neither std nor rustix wraps"
-)]
+#![allow(unsafe_code, reason = "one getsockopt that neither std nor rustix wraps")]
 
 use std::io;
 use std::mem::size_of;

@@ -17,11 +17,7 @@ fn root_own_user_and_group_have_access() {
         (Some(group), 501, &[], false),
     ];
     for (gid, uid, gids, expected) in cases {
-        assert_eq!(
-            Access::new(own, *gid).allows(*uid, gids),
-            *expected,
-            "{uid} {gids:?} {gid:?}"
-        );
+        assert_eq!(Access::new(own, *gid).allows(*uid, gids), *expected, "{uid} {gids:?} {gid:?}");
     }
 }
 
@@ -45,20 +41,14 @@ async fn socket_has_restricted_mode_and_replaces_old_one() {
     assert_eq!(peer.pid, std::process::id());
     assert!(peer.is_allowed);
     drop(bind(&path, Some(peer.gid)).unwrap());
-    assert_eq!(
-        std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-        0o660
-    );
+    assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
 }
 
 #[tokio::test]
 async fn peer_groups_come_from_the_kernel() {
     let (one, _other) = UnixStream::pair().unwrap();
-    let mut expected: Vec<u32> = rustix::process::getgroups()
-        .unwrap()
-        .iter()
-        .map(|gid| gid.as_raw())
-        .collect();
+    let mut expected: Vec<u32> =
+        rustix::process::getgroups().unwrap().iter().map(|gid| gid.as_raw()).collect();
     let mut found = groups::of_peer(&one).unwrap();
     expected.sort_unstable();
     found.sort_unstable();

@@ -36,10 +36,7 @@ async fn roles_reach_only_allowed_rpcs() {
         }
     }
     let status = call(&worker, MANAGERS, "").await.unwrap_err();
-    assert_eq!(
-        status.message(),
-        "a worker may not call /test.Echo/Managers"
-    );
+    assert_eq!(status.message(), "a worker may not call /test.Echo/Managers");
 }
 
 #[tokio::test]
@@ -94,13 +91,8 @@ async fn follower_forwards_original_caller() {
     let cluster = Cluster::new(1);
     let leader = Running::start(cluster.manager(1)).await;
     let to_leader = dial(&tls(cluster.manager(2)), leader.addr).await.unwrap();
-    let follower = Running::with(
-        cluster.manager(2),
-        "127.0.0.1:0",
-        Arc::new(|_| None),
-        Some(to_leader),
-    )
-    .await;
+    let follower =
+        Running::with(cluster.manager(2), "127.0.0.1:0", Arc::new(|_| None), Some(to_leader)).await;
     let worker = dial(&tls(cluster.worker(3)), follower.addr).await.unwrap();
     let node = NodeId::from_number;
     assert_eq!(
@@ -108,15 +100,10 @@ async fn follower_forwards_original_caller() {
         format!("worker {} via {}", node(3), node(2))
     );
     // A caller without a certificate does not inherit the follower's permissions.
-    let anonymous = pinned_channel(&follower.addr.to_string(), &cluster.roots())
-        .await
-        .unwrap();
+    let anonymous = pinned_channel(&follower.addr.to_string(), &cluster.roots()).await.unwrap();
     let status = call(&anonymous, RELAY, "").await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);
-    assert!(
-        status.message().contains("without a certificate"),
-        "{status}"
-    );
+    assert!(status.message().contains("without a certificate"), "{status}");
     // The leader knows about a removal that the follower has not applied yet.
     leader.remove_node(3);
     let status = call(&worker, RELAY, "").await.unwrap_err();
@@ -129,21 +116,13 @@ async fn worker_cannot_forge_forwarded_identity() {
     let server = Running::start(cluster.manager(1)).await;
     let forged = |path| {
         let mut request = Request::new(String::new());
-        let words = format!(
-            "node/{}/manager/{}/0/{}",
-            cluster.id,
-            NodeId::from_number(1),
-            u64::MAX
-        );
-        request
-            .metadata_mut()
-            .insert(FORWARD_KEY, MetadataValue::try_from(words).unwrap());
+        let words =
+            format!("node/{}/manager/{}/0/{}", cluster.id, NodeId::from_number(1), u64::MAX);
+        request.metadata_mut().insert(FORWARD_KEY, MetadataValue::try_from(words).unwrap());
         (path, request)
     };
     let worker = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
-    let anonymous = pinned_channel(&server.addr.to_string(), &cluster.roots())
-        .await
-        .unwrap();
+    let anonymous = pinned_channel(&server.addr.to_string(), &cluster.roots()).await.unwrap();
     for channel in [worker, anonymous] {
         for path in [MANAGERS, ANYONE] {
             let (path, request) = forged(path);

@@ -50,9 +50,7 @@ impl Echo {
     ) -> Result<Response<String>, Status> {
         let origin = *authorize::origin(&request)?;
         if path == RELAY {
-            let leader = self
-                .leader
-                .ok_or_else(|| Status::failed_precondition("no leader"))?;
+            let leader = self.leader.ok_or_else(|| Status::failed_precondition("no leader"))?;
             let mut onward = Request::new(request.into_inner());
             authorize::forward(&origin, onward.metadata_mut());
             return send(leader, NODES, onward).await;
@@ -66,10 +64,7 @@ impl Echo {
             CallerIdentity::Local(local) => format!("local {}", local.uid),
             CallerIdentity::Client(client) => format!("{} {}", client.role, client.client_id),
         };
-        let via = origin
-            .forwarded_by
-            .map(|node| format!(" via {node}"))
-            .unwrap_or_default();
+        let via = origin.forwarded_by.map(|node| format!(" via {node}")).unwrap_or_default();
         assert_eq!(authorize::caller(&request)?, origin.peer.caller());
         Ok(Response::new(format!("{name}{via}")))
     }
@@ -89,10 +84,7 @@ impl Service<http::Request<Body>> for Echo {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let handler = Handler {
-            echo: self.clone(),
-            path: request.uri().path().to_owned(),
-        };
+        let handler = Handler { echo: self.clone(), path: request.uri().path().to_owned() };
         async move { Ok(tonic::server::Grpc::new(Text).unary(handler, request).await) }.boxed()
     }
 }
@@ -117,9 +109,7 @@ pub(crate) async fn call(
     path: &'static str,
     text: &str,
 ) -> Result<String, Status> {
-    send(channel.clone(), path, Request::new(text.to_owned()))
-        .await
-        .map(Response::into_inner)
+    send(channel.clone(), path, Request::new(text.to_owned())).await.map(Response::into_inner)
 }
 
 /// Calls an RPC with a complete request.
@@ -130,13 +120,8 @@ pub(crate) async fn send(
 ) -> Result<Response<String>, Status> {
     let mut client = tonic::client::Grpc::new(channel);
     // Like generated clients, preserves the cause for `transport::tls::refusal`.
-    client
-        .ready()
-        .await
-        .map_err(|e| Status::from_error(Box::new(e)))?;
-    client
-        .unary(request, PathAndQuery::from_static(path), Text)
-        .await
+    client.ready().await.map_err(|e| Status::from_error(Box::new(e)))?;
+    client.unary(request, PathAndQuery::from_static(path), Text).await
 }
 
 #[derive(Clone, Copy)]
@@ -173,8 +158,6 @@ impl Decoder for Text {
 
     fn decode(&mut self, src: &mut DecodeBuf<'_>) -> Result<Option<String>, Status> {
         let bytes = src.copy_to_bytes(src.remaining());
-        String::from_utf8(bytes.into())
-            .map(Some)
-            .map_err(|e| Status::internal(e.to_string()))
+        String::from_utf8(bytes.into()).map(Some).map_err(|e| Status::internal(e.to_string()))
     }
 }

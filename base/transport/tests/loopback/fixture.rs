@@ -30,10 +30,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(number: u128) -> Self {
         let root = RootCa::generate(Timestamp::now()).unwrap();
-        Self {
-            root,
-            id: ClusterId::from_number(number),
-        }
+        Self { root, id: ClusterId::from_number(number) }
     }
 
     pub(crate) fn roots(&self) -> RootBundle {
@@ -50,25 +47,14 @@ impl Cluster {
 
     /// A certificate that expired two hours ago.
     pub(crate) fn expired(&self, role: NodeRole, number: u128) -> Identity {
-        self.issue(
-            role,
-            number,
-            Timestamp(Timestamp::now().0 - 3 * 3_600_000_000_000),
-        )
+        self.issue(role, number, Timestamp(Timestamp::now().0 - 3 * 3_600_000_000_000))
     }
 
     fn issue(&self, role: NodeRole, number: u128, now: Timestamp) -> Identity {
-        let subject = Subject {
-            cluster_id: self.id,
-            role,
-            node_id: NodeId::from_number(number),
-        };
+        let subject = Subject { cluster_id: self.id, role, node_id: NodeId::from_number(number) };
         let key = PrivateKey::generate().unwrap();
         let validity = identity::NODE_VALIDITY_MIN;
-        let chain = self
-            .root
-            .issue(&key.csr_pem().unwrap(), &subject, validity, now)
-            .unwrap();
+        let chain = self.root.issue(&key.csr_pem().unwrap(), &subject, validity, now).unwrap();
         Identity::new(key, &chain, self.roots()).unwrap()
     }
 }
@@ -119,59 +105,33 @@ impl Running {
         let stop = CancellationToken::new();
         let admission = admission(connections.clone());
         let incoming = transport::tls::incoming(listener, tls.clone(), admission, stop.clone());
-        let served = Server::builder()
-            .layer(layer)
-            .add_service(Echo { response, leader });
+        let served = Server::builder().layer(layer).add_service(Echo { response, leader });
         let stopped = stop.clone().cancelled_owned();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
-            served
-                .serve_with_incoming_shutdown(incoming, stopped)
-                .await
-                .unwrap();
+            served.serve_with_incoming_shutdown(incoming, stopped).await.unwrap();
         });
-        Self {
-            addr,
-            tls,
-            connections,
-            removed,
-            stop,
-            serving,
-        }
+        Self { addr, tls, connections, removed, stop, serving }
     }
 
     pub(crate) fn remove_node(&self, number: u128) {
-        self.removed
-            .lock()
-            .unwrap()
-            .insert(NodeId::from_number(number));
+        self.removed.lock().unwrap().insert(NodeId::from_number(number));
     }
 
     /// Stops accepting connections, closes the open ones gracefully, and waits for the server to
     /// finish.
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();
-        tokio::time::timeout(TIMEOUT, self.serving.join_next())
-            .await
-            .unwrap();
+        tokio::time::timeout(TIMEOUT, self.serving.join_next()).await.unwrap();
     }
 }
 
 /// Accepts all connections, without priority for managers.
 pub(crate) fn admission(connections: Connections) -> AcceptPolicy {
-    AcceptPolicy {
-        is_bulk: false,
-        connections,
-        is_manager: Arc::new(|_| false),
-    }
+    AcceptPolicy { is_bulk: false, connections, is_manager: Arc::new(|_| false) }
 }
 
 /// Connects to a server like a node.
 pub(crate) async fn dial(tls: &Tls, addr: SocketAddr) -> Result<Channel, transport::tls::Error> {
-    tls.connect(
-        &addr.to_string(),
-        ExpectRole::Manager,
-        &DialOptions::default(),
-    )
-    .await
+    tls.connect(&addr.to_string(), ExpectRole::Manager, &DialOptions::default()).await
 }

@@ -23,18 +23,9 @@ fn signer(cluster: &Arc<Cluster>, worker_token: JoinToken) -> EchoResponse {
             return Some("a valid join token is necessary to join".to_owned());
         }
         let node_id = NodeId::from_number(77);
-        let subject = Subject {
-            cluster_id: cluster.id,
-            role: NodeRole::Worker,
-            node_id,
-        };
+        let subject = Subject { cluster_id: cluster.id, role: NodeRole::Worker, node_id };
         let now = Timestamp::now();
-        Some(
-            cluster
-                .root
-                .issue(csr, &subject, NODE_VALIDITY_DEFAULT, now)
-                .unwrap(),
-        )
+        Some(cluster.root.issue(csr, &subject, NODE_VALIDITY_DEFAULT, now).unwrap())
     })
 }
 
@@ -64,9 +55,7 @@ async fn node_joins_with_token() {
 
     // Valid root CA, invalid secret.
     let wrong = JoinToken::generate(&roots).unwrap();
-    let response = call(&pinned, ANYONE, &format!("{}\n{csr}", *wrong.reveal()))
-        .await
-        .unwrap();
+    let response = call(&pinned, ANYONE, &format!("{}\n{csr}", *wrong.reveal())).await.unwrap();
     assert!(response.contains("valid join token"), "{response}");
 }
 
@@ -77,19 +66,14 @@ async fn impostor_is_detected_before_secret_is_sent() {
     let response = signer(&theirs, JoinToken::generate(&theirs.roots()).unwrap());
     let impostor = Running::with(theirs.manager(1), "127.0.0.1:0", response, None).await;
     let addr = impostor.addr.to_string();
-    let bundle = call(&bootstrap_channel(&addr).await.unwrap(), ANYONE, "bundle")
-        .await
-        .unwrap();
+    let bundle = call(&bootstrap_channel(&addr).await.unwrap(), ANYONE, "bundle").await.unwrap();
     assert!(!token.matches_bundle(bundle.as_bytes()));
 
     // The attacker cannot use the real bundle, because it has no certificate issued by that root
     // CA.
     let error = pinned_channel(&addr, &ours.roots()).await.unwrap_err();
     assert!(
-        matches!(
-            refusal(&error),
-            Some(CertificateRejection::TheirCertificate(_))
-        ),
+        matches!(refusal(&error), Some(CertificateRejection::TheirCertificate(_))),
         "{}",
         chain(&error)
     );
@@ -125,10 +109,7 @@ async fn bootstrap_channel_verifies_key_ownership() {
     });
     let error = bootstrap_channel(&addr).await.unwrap_err();
     assert!(
-        matches!(
-            refusal(&error),
-            Some(CertificateRejection::TheirCertificate(_))
-        ),
+        matches!(refusal(&error), Some(CertificateRejection::TheirCertificate(_))),
         "{}",
         failure::chain(&error)
     );

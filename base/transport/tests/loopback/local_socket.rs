@@ -33,24 +33,13 @@ fn start(access: Access) -> Daemon {
     let incoming = unix::incoming(listener, access, CancellationToken::new());
     // Local users must be served before `init`, when there is no identity.
     let tls = Tls::new(None).unwrap();
-    let layer = Authorize::new(
-        RULES.iter().copied(),
-        tls,
-        Arc::new(|_| CertificateStatus::Good),
-    )
-    .unwrap();
-    let echo = Echo {
-        response: Arc::new(|_| None),
-        leader: None,
-    };
+    let layer =
+        Authorize::new(RULES.iter().copied(), tls, Arc::new(|_| CertificateStatus::Good)).unwrap();
+    let echo = Echo { response: Arc::new(|_| None), leader: None };
     let served = Server::builder().layer(layer).add_service(echo);
     let mut serving = JoinSet::new();
     serving.spawn(async move { served.serve_with_incoming(incoming).await.unwrap() });
-    Daemon {
-        path,
-        _serving: serving,
-        _dir: dir,
-    }
+    Daemon { path, _serving: serving, _dir: dir }
 }
 
 async fn dial(path: &Path) -> Channel {
@@ -61,9 +50,7 @@ async fn over(stream: UnixStream) -> Channel {
     let mut stream = Some(TokioIo::new(stream));
     Endpoint::from_static("http://local")
         .connect_with_connector(tower::service_fn(move |_| {
-            let stream = stream
-                .take()
-                .ok_or_else(|| std::io::Error::other("one connection only"));
+            let stream = stream.take().ok_or_else(|| std::io::Error::other("one connection only"));
             async { stream }
         }))
         .await
@@ -75,16 +62,10 @@ async fn own_user_is_a_local_user() {
     let daemon = start(Access::of_this_process(None));
     let channel = dial(&daemon.path).await;
     let uid = rustix::process::geteuid().as_raw();
-    assert_eq!(
-        call(&channel, LOCAL, "").await.unwrap(),
-        format!("local {uid}")
-    );
+    assert_eq!(call(&channel, LOCAL, "").await.unwrap(), format!("local {uid}"));
     let status = call(&channel, NODES, "").await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);
-    assert!(
-        status.message().contains("a local user may not call"),
-        "{status}"
-    );
+    assert!(status.message().contains("a local user may not call"), "{status}");
 }
 
 #[tokio::test]
@@ -99,9 +80,7 @@ async fn other_users_are_denied_with_reason() {
     std::fs::set_permissions(daemon.path.parent().unwrap(), open.clone()).unwrap();
     std::fs::set_permissions(&daemon.path, open).unwrap();
     let path = daemon.path.clone();
-    let stream = tokio::task::spawn_blocking(move || connect_as(OTHER_UID, &path))
-        .await
-        .unwrap();
+    let stream = tokio::task::spawn_blocking(move || connect_as(OTHER_UID, &path)).await.unwrap();
     let channel = over(UnixStream::from_std(stream).unwrap()).await;
     for rpc in [LOCAL, ANYONE] {
         let status = call(&channel, rpc, "").await.unwrap_err();

@@ -21,26 +21,17 @@ use crate::fixture::{Cluster, Running, TIMEOUT, admission, both, dial, tls};
 use failure::chain;
 
 fn is_their_certificate(error: &(dyn std::error::Error + 'static)) -> bool {
-    matches!(
-        refusal(error),
-        Some(CertificateRejection::TheirCertificate(_))
-    )
+    matches!(refusal(error), Some(CertificateRejection::TheirCertificate(_)))
 }
 
 #[tokio::test]
 async fn handler_receives_caller_identity() {
     let cluster = Cluster::new(1);
     let server = Running::start(cluster.manager(1)).await;
-    for (identity, expected) in [
-        (cluster.worker(2), "worker"),
-        (cluster.manager(3), "manager"),
-    ] {
+    for (identity, expected) in [(cluster.worker(2), "worker"), (cluster.manager(3), "manager")] {
         let node_id = identity.node_id();
         let channel = dial(&tls(identity), server.addr).await.unwrap();
-        assert_eq!(
-            call(&channel, NODES, "").await.unwrap(),
-            format!("{expected} {node_id}")
-        );
+        assert_eq!(call(&channel, NODES, "").await.unwrap(), format!("{expected} {node_id}"));
     }
 }
 
@@ -48,9 +39,7 @@ async fn handler_receives_caller_identity() {
 async fn anonymous_callers_reach_only_public_rpcs() {
     let cluster = Cluster::new(1);
     let server = Running::start(cluster.manager(1)).await;
-    let channel = pinned_channel(&server.addr.to_string(), &cluster.roots())
-        .await
-        .unwrap();
+    let channel = pinned_channel(&server.addr.to_string(), &cluster.roots()).await.unwrap();
     assert_eq!(call(&channel, ANYONE, "").await.unwrap(), "anonymous");
     for path in [NODES, MANAGERS] {
         let status = call(&channel, path, "").await.unwrap_err();
@@ -64,9 +53,7 @@ async fn server_with_untrusted_root_is_rejected() {
     let server = Running::start(theirs.manager(1)).await;
     let error = dial(&tls(ours.worker(2)), server.addr).await.unwrap_err();
     assert!(is_their_certificate(&error), "{}", chain(&error));
-    let error = pinned_channel(&server.addr.to_string(), &ours.roots())
-        .await
-        .unwrap_err();
+    let error = pinned_channel(&server.addr.to_string(), &ours.roots()).await.unwrap_err();
     assert!(is_their_certificate(&error), "{}", chain(&error));
 }
 
@@ -77,12 +64,7 @@ async fn client_with_untrusted_root_is_rejected() {
     // The client trusts the server, so that only the server has a reason to reject the connection.
     let trusting = theirs.manager(2).with_roots(both(&ours, &theirs)).unwrap();
     let error = first_rpc_error(&tls(trusting), &server).await;
-    assert_eq!(
-        refusal(&*error),
-        Some(CertificateRejection::OurCertificate),
-        "{}",
-        chain(&*error)
-    );
+    assert_eq!(refusal(&*error), Some(CertificateRejection::OurCertificate), "{}", chain(&*error));
 }
 
 /// With TLS 1.3, a rejected client learns about it while connecting or with the first RPC.
@@ -107,9 +89,7 @@ async fn expired_certificates_are_rejected() {
         );
     }
     let server = Running::start(cluster.expired(NodeRole::Manager, 1)).await;
-    let error = dial(&tls(cluster.worker(2)), server.addr)
-        .await
-        .unwrap_err();
+    let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
     assert!(is_their_certificate(&error), "{}", chain(&error));
     assert!(chain(&error).contains("xpired"), "{}", chain(&error));
 }
@@ -118,9 +98,7 @@ async fn expired_certificates_are_rejected() {
 async fn worker_cannot_impersonate_manager() {
     let cluster = Cluster::new(1);
     let server = Running::start(cluster.worker(1)).await;
-    let error = dial(&tls(cluster.worker(2)), server.addr)
-        .await
-        .unwrap_err();
+    let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
     assert!(is_their_certificate(&error), "{}", chain(&error));
     assert!(chain(&error).contains("swarm-manager"), "{}", chain(&error));
     let pinned = pinned_channel(&server.addr.to_string(), &cluster.roots()).await;
@@ -130,19 +108,10 @@ async fn worker_cannot_impersonate_manager() {
 #[tokio::test]
 async fn certificate_for_another_cluster_is_rejected() {
     let ours = Cluster::new(1);
-    let same_root = Cluster {
-        id: types::ClusterId::from_number(2),
-        root: reread(&ours),
-    };
+    let same_root = Cluster { id: types::ClusterId::from_number(2), root: reread(&ours) };
     let server = Running::start(ours.manager(1)).await;
-    let error = dial(&tls(same_root.manager(2)), server.addr)
-        .await
-        .unwrap_err();
-    assert!(
-        chain(&error).contains("not the expected manager"),
-        "{}",
-        chain(&error)
-    );
+    let error = dial(&tls(same_root.manager(2)), server.addr).await.unwrap_err();
+    assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
     // A client that does not check the cluster is denied by the server.
     let channel = lenient_channel(&same_root, &server).await;
     let status = call(&channel, ANYONE, "").await.unwrap_err();
@@ -162,9 +131,7 @@ async fn lenient_channel(cluster: &Cluster, server: &Running) -> tonic::transpor
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
     let identity = cluster.manager(2);
     let mut roots = rustls::RootCertStore::empty();
-    roots
-        .add(CertificateDer::from_pem_slice(identity.roots().pem()).unwrap())
-        .unwrap();
+    roots.add(CertificateDer::from_pem_slice(identity.roots().pem()).unwrap()).unwrap();
     let chain = CertificateDer::pem_slice_iter(identity.chain_pem().as_bytes());
     let key = PrivateKeyDer::from_pem_slice(identity.key().to_pem().as_bytes()).unwrap();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -182,10 +149,7 @@ async fn lenient_channel(cluster: &Cluster, server: &Running) -> tonic::transpor
         async move {
             let stream = TcpStream::connect(addr).await?;
             let name = ServerName::try_from("swarm-manager").unwrap();
-            connector
-                .connect(name, stream)
-                .await
-                .map(hyper_util::rt::TokioIo::new)
+            connector.connect(name, stream).await.map(hyper_util::rt::TokioIo::new)
         }
     });
     tonic::transport::Endpoint::from_static("http://server")
@@ -205,11 +169,7 @@ async fn manager_cannot_impersonate_another_manager() {
     client.connect(&addr, meant, &options).await.unwrap();
     let other = ExpectRole::ManagerNode(NodeId::from_number(7));
     let error = client.connect(&addr, other, &options).await.unwrap_err();
-    assert!(
-        chain(&error).contains("not the expected manager"),
-        "{}",
-        chain(&error)
-    );
+    assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
 }
 
 #[tokio::test]
@@ -217,19 +177,10 @@ async fn connections_require_an_identity() {
     let cluster = Cluster::new(1);
     let server = Running::start(cluster.manager(1)).await;
     let without_identity = Tls::new(None).unwrap();
-    assert!(matches!(
-        dial(&without_identity, server.addr).await,
-        Err(Error::NoIdentity)
-    ));
+    assert!(matches!(dial(&without_identity, server.addr).await, Err(Error::NoIdentity)));
     server.tls.clear();
-    let error = dial(&tls(cluster.worker(2)), server.addr)
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error, Error::Unreachable { .. }),
-        "{}",
-        chain(&error)
-    );
+    let error = dial(&tls(cluster.worker(2)), server.addr).await.unwrap_err();
+    assert!(matches!(error, Error::Unreachable { .. }), "{}", chain(&error));
     server.tls.swap(cluster.manager(1)).unwrap();
     dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
 }
@@ -239,9 +190,7 @@ async fn invalid_addresses_are_rejected() {
     let cluster = Cluster::new(1);
     let client = tls(cluster.worker(1));
     for addr in ["", "a b", "http://x:1", ":", "10.0.0.1:99999"] {
-        let channel = client
-            .connect(addr, ExpectRole::Manager, &DialOptions::default())
-            .await;
+        let channel = client.connect(addr, ExpectRole::Manager, &DialOptions::default()).await;
         assert!(channel.is_err(), "{addr:?}");
         assert!(bootstrap_channel(addr).await.is_err(), "{addr:?}");
     }
@@ -277,10 +226,7 @@ async fn tls_1_2_is_rejected_with_alert() {
     let mut stream = TcpStream::connect(server.addr).await.unwrap();
     stream.write_all(&client_hello_tls12()).await.unwrap();
     let mut reply = Vec::new();
-    tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply))
-        .await
-        .unwrap()
-        .unwrap();
+    tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await.unwrap().unwrap();
     // An alert record (21), fatal (2), protocol_version (70).
     assert_eq!((reply[0], &reply[5..]), (21, &[2, 70][..]), "{reply:?}");
 }
@@ -297,8 +243,7 @@ async fn rejected_client_receives_alert_while_sending() {
     stream.shutdown().await.unwrap();
     let mut reply = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await;
-    read.unwrap()
-        .expect("the connection is closed without a reset");
+    read.unwrap().expect("the connection is closed without a reset");
     assert_eq!(reply[5..], [2, 70], "{reply:?}");
 }
 
@@ -318,29 +263,17 @@ async fn openssl_connects_only_with_tls_1_3() {
         tokio::task::spawn_blocking(move || {
             let output = Command::new("openssl")
                 .args(["s_client", version, "-alpn", "h2", "-verify_return_error"])
-                .args([
-                    "-verify_hostname",
-                    "swarm-manager",
-                    "-connect",
-                    &addr,
-                    "-CAfile",
-                ])
+                .args(["-verify_hostname", "swarm-manager", "-connect", &addr, "-CAfile"])
                 .arg(roots)
                 .stdin(Stdio::null())
                 .output()
                 .unwrap();
             let words = [output.stdout, output.stderr].concat();
-            (
-                output.status.success(),
-                String::from_utf8_lossy(&words).into_owned(),
-            )
+            (output.status.success(), String::from_utf8_lossy(&words).into_owned())
         })
     };
     let (is_good, words) = connect("-tls1_3").await.unwrap();
-    assert!(
-        is_good && words.contains("Verify return code: 0 (ok)"),
-        "{words}"
-    );
+    assert!(is_good && words.contains("Verify return code: 0 (ok)"), "{words}");
     let (is_good, words) = connect("-tls1_2").await.unwrap();
     assert!(!is_good && words.contains("protocol version"), "{words}");
 }
@@ -360,14 +293,9 @@ async fn silent_connections_do_not_block_others() {
     assert!(taken < transport::tls::HANDSHAKE_TIMEOUT / 2, "{taken:?}");
     // More connections than allowed were opened, so the oldest must already be closed.
     let mut byte = [0];
-    let closed = tokio::time::timeout(
-        transport::tls::HANDSHAKE_TIMEOUT / 2,
-        silent[0].read(&mut byte),
-    );
-    assert!(
-        !matches!(closed.await.unwrap(), Ok(1..)),
-        "the oldest is still open"
-    );
+    let closed =
+        tokio::time::timeout(transport::tls::HANDSHAKE_TIMEOUT / 2, silent[0].read(&mut byte));
+    assert!(!matches!(closed.await.unwrap(), Ok(1..)), "the oldest is still open");
 }
 
 #[tokio::test(start_paused = true)]
@@ -390,10 +318,7 @@ async fn handshake_times_out() {
         _ = incoming.next() => panic!("a silent connection was accepted"),
         read = silent.read(&mut byte) => assert_eq!(read.unwrap(), 0),
     }
-    assert_eq!(
-        begun.elapsed().as_secs(),
-        transport::tls::HANDSHAKE_TIMEOUT.as_secs()
-    );
+    assert_eq!(begun.elapsed().as_secs(), transport::tls::HANDSHAKE_TIMEOUT.as_secs());
     stop.cancel();
     assert!(incoming.next().await.is_none());
 }
@@ -402,20 +327,13 @@ async fn handshake_times_out() {
 async fn garbage_does_not_affect_server() {
     let cluster = Cluster::new(1);
     let server = Running::start(cluster.manager(1)).await;
-    for rubbish in [
-        &b"GET / HTTP/1.1\r\n\r\n"[..],
-        &[0; 1000],
-        &[22, 3, 1, 0xff, 0xff],
-        b"\x16",
-    ] {
+    for rubbish in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 1000], &[22, 3, 1, 0xff, 0xff], b"\x16"] {
         let mut stream = TcpStream::connect(server.addr).await.unwrap();
         stream.write_all(rubbish).await.unwrap();
         stream.shutdown().await.unwrap();
         let mut reply = Vec::new();
         // A reset is as acceptable as an alert.
-        let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply))
-            .await
-            .unwrap();
+        let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut reply)).await.unwrap();
     }
     let channel = dial(&tls(cluster.worker(2)), server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();

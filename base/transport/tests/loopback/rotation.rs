@@ -19,15 +19,8 @@ async fn new_connections_use_new_certificate() {
     let old = client.connect(&addr, expect(1), &options).await.unwrap();
     server.tls.swap(cluster.manager(2)).unwrap();
     client.connect(&addr, expect(2), &options).await.unwrap();
-    let error = client
-        .connect(&addr, expect(1), &options)
-        .await
-        .unwrap_err();
-    assert!(
-        chain(&error).contains("not the expected manager"),
-        "{}",
-        chain(&error)
-    );
+    let error = client.connect(&addr, expect(1), &options).await.unwrap_err();
+    assert!(chain(&error).contains("not the expected manager"), "{}", chain(&error));
     // The existing connection continues.
     assert!(call(&old, NODES, "").await.unwrap().starts_with("worker"));
 
@@ -49,28 +42,18 @@ async fn root_rotation_needs_no_restart() {
     dial(&client, server.addr).await.unwrap();
 
     // All nodes trust both root CAs, and none has a new certificate.
-    server
-        .tls
-        .swap(old.manager(1).with_roots(both(&old, &new)).unwrap())
-        .unwrap();
-    client
-        .swap(old.worker(2).with_roots(both(&old, &new)).unwrap())
-        .unwrap();
+    server.tls.swap(old.manager(1).with_roots(both(&old, &new)).unwrap()).unwrap();
+    client.swap(old.worker(2).with_roots(both(&old, &new)).unwrap()).unwrap();
     let channel = dial(&client, server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
 
     // The server has a new certificate.
-    server
-        .tls
-        .swap(new.manager(1).with_roots(both(&old, &new)).unwrap())
-        .unwrap();
+    server.tls.swap(new.manager(1).with_roots(both(&old, &new)).unwrap()).unwrap();
     let channel = dial(&client, server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
 
     // The client has one, too.
-    client
-        .swap(new.worker(2).with_roots(both(&old, &new)).unwrap())
-        .unwrap();
+    client.swap(new.worker(2).with_roots(both(&old, &new)).unwrap()).unwrap();
     let channel = dial(&client, server.addr).await.unwrap();
     call(&channel, NODES, "").await.unwrap();
 
@@ -82,16 +65,11 @@ async fn root_rotation_needs_no_restart() {
     call(&channel, NODES, "").await.unwrap();
     let error = dial(&laggard, server.addr).await.unwrap_err();
     assert!(
-        matches!(
-            refusal(&error),
-            Some(CertificateRejection::TheirCertificate(_))
-        ),
+        matches!(refusal(&error), Some(CertificateRejection::TheirCertificate(_))),
         "{}",
         chain(&error)
     );
-    laggard
-        .swap(old.worker(3).with_roots(both(&old, &new)).unwrap())
-        .unwrap();
+    laggard.swap(old.worker(3).with_roots(both(&old, &new)).unwrap()).unwrap();
     let refused: Box<dyn std::error::Error> = match dial(&laggard, server.addr).await {
         Err(error) => error.into(),
         Ok(channel) => call(&channel, NODES, "").await.unwrap_err().into(),
@@ -111,9 +89,7 @@ async fn channel_reconnects_with_current_identity() {
     let addr = server.addr;
     let client = tls(old.worker(2));
     let options = DialOptions::default();
-    let channel = client
-        .channel(&addr.to_string(), ExpectRole::Manager, &options)
-        .unwrap();
+    let channel = client.channel(&addr.to_string(), ExpectRole::Manager, &options).unwrap();
     call(&channel, NODES, "").await.unwrap();
     server.stop().await;
     call(&channel, NODES, "").await.unwrap_err();

@@ -6,10 +6,7 @@ use crate::{Labels, Meta, NodeId, NodeRole, Platform};
 
 fn node() -> Node {
     let labels = |pairs: &[(&str, &str)]| -> Labels {
-        pairs
-            .iter()
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-            .collect()
+        pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
     };
     Node {
         id: NodeId::from_number(35),
@@ -25,10 +22,7 @@ fn node() -> Node {
             engine_labels: labels(&[("disk", "ssd")]),
             ..NodeDescription::default()
         }),
-        status: NodeStatus {
-            addr: Some("10.1.2.3".parse().unwrap()),
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { addr: Some("10.1.2.3".parse().unwrap()), ..NodeStatus::default() },
         manager_status: None,
         network_index: 0,
         certificate: crate::node::NodeCertificate::default(),
@@ -97,18 +91,10 @@ fn constraints_match_like_swarm() {
 
 #[test]
 fn node_without_description_matches_only_negations() {
-    let silent = Node {
-        description: None,
-        status: NodeStatus::default(),
-        ..node()
-    };
-    for key in [
-        "node.hostname",
-        "node.ip",
-        "node.platform.os",
-        "node.platform.arch",
-        "engine.labels.x",
-    ] {
+    let silent = Node { description: None, status: NodeStatus::default(), ..node() };
+    for key in
+        ["node.hostname", "node.ip", "node.platform.os", "node.platform.arch", "engine.labels.x"]
+    {
         let equal = Constraint::from(format!("{key}==10.0.0.1"));
         let different = Constraint::from(format!("{key}!=10.0.0.1"));
         assert!(!equal.matches(&silent), "{key}");
@@ -142,9 +128,7 @@ fn syntax_errors_name_the_invalid_part() {
         constraint: constraint.into(),
         value: value.into(),
     };
-    let operator = |constraint: &str| ConstraintError::Operator {
-        constraint: constraint.into(),
-    };
+    let operator = |constraint: &str| ConstraintError::Operator { constraint: constraint.into() };
     let table = [
         ("", operator("")),
         ("node.role", operator("node.role")),
@@ -189,10 +173,7 @@ fn invalid_constraints_keep_their_text_and_match_no_node() {
         let constraint = Constraint::from(text);
         assert!(constraint.value().is_err(), "{text}");
         assert!(!constraint.matches(&node()), "{text}");
-        assert!(!all_match(
-            &["node.role==worker".into(), constraint.clone()],
-            &node()
-        ));
+        assert!(!all_match(&["node.role==worker".into(), constraint.clone()], &node()));
         assert_eq!(constraint.to_string(), text);
     }
 }

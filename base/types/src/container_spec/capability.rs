@@ -43,9 +43,7 @@ impl FromStr for Capability {
             return Ok(Self::All);
         }
         let name = upper.strip_prefix("CAP_").unwrap_or(&upper);
-        let number = (0..)
-            .zip(NAMES.split(' '))
-            .find(|(_, known)| *known == name);
+        let number = (0..).zip(NAMES.split(' ')).find(|(_, known)| *known == name);
         let capability = number.map(|(number, _)| Self::Number(number));
         capability.ok_or_else(|| CapabilityError(text.to_owned()))
     }
@@ -55,11 +53,7 @@ impl Value for Capability {
     /// `CAP_…` or `ALL`, in upper case.
     fn spelling(text: String) -> String {
         let upper = text.to_ascii_uppercase();
-        if upper == "ALL" || upper.starts_with("CAP_") {
-            upper
-        } else {
-            format!("CAP_{upper}")
-        }
+        if upper == "ALL" || upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") }
     }
 }
 

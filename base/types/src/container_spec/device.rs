@@ -118,15 +118,7 @@ mod tests {
             assert_eq!((rule.kinds, rule.major, rule.minor), (kinds, major, minor));
             assert_eq!(rule.access, access);
         }
-        for text in [
-            "",
-            "d 8:0 rw",
-            "b 8 rw",
-            "b 8:0",
-            "c 1:1 q",
-            "c 1:1 rr",
-            "c 1:1 r w",
-        ] {
+        for text in ["", "d 8:0 rw", "b 8 rw", "b 8:0", "c 1:1 q", "c 1:1 rr", "c 1:1 r w"] {
             let error = text.parse::<DeviceRule>().unwrap_err().to_string();
             assert!(error.contains("use a rule such as"), "{error}");
         }

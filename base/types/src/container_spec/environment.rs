@@ -43,11 +43,9 @@ mod tests {
 
     #[test]
     fn variables_have_names() {
-        for (text, name, value) in [
-            ("A=b=c", "A", Some("b=c")),
-            ("A=", "A", Some("")),
-            ("A", "A", None),
-        ] {
+        for (text, name, value) in
+            [("A=b=c", "A", Some("b=c")), ("A=", "A", Some("")), ("A", "A", None)]
+        {
             assert_eq!(Variable::parse(text), Ok(Variable { name, value }));
         }
         for text in ["", "=x", "A=\0"] {

@@ -63,10 +63,7 @@ impl TryFrom<String> for HostAlias {
     fn try_from(text: String) -> Result<Self, String> {
         let malformed = || format!("invalid host entry {text:?}: expected \"IP NAME\"");
         let (address, name) = text.split_once(' ').ok_or_else(malformed)?;
-        Ok(Self {
-            address: address.parse().map_err(|_| malformed())?,
-            name: name.to_owned(),
-        })
+        Ok(Self { address: address.parse().map_err(|_| malformed())?, name: name.to_owned() })
     }
 }
 

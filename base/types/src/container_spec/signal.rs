@@ -11,13 +11,8 @@ const NAMES: [&str; 31] = [
     "XCPU", "XFSZ", "VTALRM", "PROF", "WINCH", "IO", "PWR", "SYS",
 ];
 /// Other names, and the first and last real-time signal available to programs.
-const OTHER_NAMES: [(&str, u8); 5] = [
-    ("IOT", 6),
-    ("CLD", 17),
-    ("POLL", 29),
-    ("RTMIN", RTMIN),
-    ("RTMAX", RTMAX),
-];
+const OTHER_NAMES: [(&str, u8); 5] =
+    [("IOT", 6), ("CLD", 17), ("POLL", 29), ("RTMIN", RTMIN), ("RTMAX", RTMAX)];
 const RTMIN: u8 = 34;
 const RTMAX: u8 = 64;
 

@@ -114,9 +114,7 @@ fn has_image(event: &Event, image: &str) -> bool {
     let is_same = |name: &str| {
         let tagged = name.split_once('@').map_or(name, |(tagged, _)| tagged);
         // A colon before a slash belongs to the port of a registry.
-        let tag = tagged
-            .rsplit_once(':')
-            .filter(|(_, tag)| !tag.contains('/'));
+        let tag = tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
         name == image || tagged == image || tag.is_some_and(|(repository, _)| repository == image)
     };
     is_same(name) || event.kind == EventKind::Image && is_same(&event.id)
@@ -126,10 +124,7 @@ fn has_image(event: &Event, image: &str) -> bool {
 fn is_of_node(event: &Event, node: &str) -> bool {
     let (id, name) = match event.kind {
         EventKind::Node => (event.id.as_str(), event.attribute("name")),
-        _ => (
-            event.node.as_ref().map_or("", |node| node.as_str()),
-            event.attribute("node.name"),
-        ),
+        _ => (event.node.as_ref().map_or("", |node| node.as_str()), event.attribute("node.name")),
     };
     id.starts_with(node) || name.starts_with(node)
 }
@@ -146,16 +141,12 @@ mod tests {
     #[test]
     fn filters_match_as_in_docker() {
         let node = NodeId::from_number(7);
-        let mut start = Event::local(
-            Timestamp(1),
-            EventKind::Container,
-            "exec_start: ls -l",
-            "5a6b",
-        )
-        .with("name", "web.1")
-        .with("image", "registry:5000/nginx:1@sha256:5a")
-        .with("tier", "front")
-        .with("node.name", "n3");
+        let mut start =
+            Event::local(Timestamp(1), EventKind::Container, "exec_start: ls -l", "5a6b")
+                .with("name", "web.1")
+                .with("image", "registry:5000/nginx:1@sha256:5a")
+                .with("tier", "front")
+                .with("node.name", "n3");
         start.node = Some(node);
         let update =
             Event::of_cluster(Timestamp(1), EventKind::Service, "update", "9z").with("name", "web");
@@ -183,11 +174,7 @@ mod tests {
             (&["plugin=x"], [false, false]),
         ] {
             let filter = filter(texts).unwrap();
-            assert_eq!(
-                [&start, &update].map(|it| filter.matches(it)),
-                expected,
-                "{texts:?}"
-            );
+            assert_eq!([&start, &update].map(|it| filter.matches(it)), expected, "{texts:?}");
         }
         assert!(filter(&[&format!("node={node}")]).unwrap().matches(&start));
     }

@@ -16,10 +16,7 @@ impl EventIndex {
     /// The position of the next event in the same entry.
     #[must_use]
     pub fn next(self) -> Self {
-        Self {
-            number: self.number.saturating_add(1),
-            ..self
-        }
+        Self { number: self.number.saturating_add(1), ..self }
     }
 
     /// The last position before this one.
@@ -27,10 +24,7 @@ impl EventIndex {
     pub fn previous(self) -> Self {
         match self.number.checked_sub(1) {
             Some(number) => Self { number, ..self },
-            None => Self {
-                entry: self.entry.saturating_sub(1),
-                number: u32::MAX,
-            },
+            None => Self { entry: self.entry.saturating_sub(1), number: u32::MAX },
         }
     }
 }
@@ -47,10 +41,7 @@ impl FromStr for EventIndex {
     fn from_str(text: &str) -> Result<Self, String> {
         let parse = || {
             let (entry, number) = text.trim().split_once('.')?;
-            Some(Self {
-                entry: entry.parse().ok()?,
-                number: number.parse().ok()?,
-            })
+            Some(Self { entry: entry.parse().ok()?, number: number.parse().ok()? })
         };
         parse().ok_or_else(|| format!("{text:?} is not the index of an event, such as 4711.2"))
     }

@@ -24,21 +24,13 @@ fn names_are_normalized_and_shown_short() {
         ("library/a/b", "docker.io/library/a/b", "library/a/b"),
         ("team/web", "docker.io/team/web", "team/web"),
         ("localhost/web", "localhost/web", "localhost/web"),
-        (
-            "localhost:5000/a/b:c",
-            "localhost:5000/a/b:c",
-            "localhost:5000/a/b:c",
-        ),
+        ("localhost:5000/a/b:c", "localhost:5000/a/b:c", "localhost:5000/a/b:c"),
         ("HOST/web", "HOST/web", "HOST/web"),
         ("ghcr.io/a/b", "ghcr.io/a/b", "ghcr.io/a/b"),
         ("[::1]:5000/web", "[::1]:5000/web", "[::1]:5000/web"),
         ("[fe80::1]/web", "[fe80::1]/web", "[fe80::1]/web"),
         ("docker.io/a.b/c", "docker.io/a.b/c", "docker.io/a.b/c"),
-        (
-            "a__b-----c.d_e",
-            "docker.io/library/a__b-----c.d_e",
-            "a__b-----c.d_e",
-        ),
+        ("a__b-----c.d_e", "docker.io/library/a__b-----c.d_e", "a__b-----c.d_e"),
         ("web:_x.-Y", "docker.io/library/web:_x.-Y", "web:_x.-Y"),
         (&with_digest, &long_path, &with_digest),
     ];
@@ -112,11 +104,7 @@ fn images_have_names_or_ids() {
 #[test]
 fn only_a_bare_name_gets_the_default_tag() {
     let digest = format!("web@sha256:{HEX}");
-    let table = [
-        ("web", "web:latest"),
-        ("web:1", "web:1"),
-        (digest.as_str(), digest.as_str()),
-    ];
+    let table = [("web", "web:latest"), ("web:1", "web:1"), (digest.as_str(), digest.as_str())];
     for (input, expected) in table {
         let shown = parse(input).map(|r| r.with_default_tag().to_string());
         assert_eq!(shown.as_deref(), Ok(expected));

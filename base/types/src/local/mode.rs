@@ -123,9 +123,9 @@ impl FromStr for PidMode {
         match text {
             "" => Ok(Self::Own),
             "host" => Ok(Self::Host),
-            text => container(text)
-                .map(Self::Container)
-                .ok_or(ModeError("host or container:CONTAINER")),
+            text => {
+                container(text).map(Self::Container).ok_or(ModeError("host or container:CONTAINER"))
+            }
         }
     }
 }
@@ -140,9 +140,9 @@ impl FromStr for IpcMode {
             "none" => Ok(Self::None),
             "shareable" => Ok(Self::Shareable),
             "host" => Ok(Self::Host),
-            text => container(text).map(Self::Container).ok_or(ModeError(
-                "private, none, shareable, host or container:CONTAINER",
-            )),
+            text => container(text)
+                .map(Self::Container)
+                .ok_or(ModeError("private, none, shareable, host or container:CONTAINER")),
         }
     }
 }
@@ -239,15 +239,9 @@ mod tests {
     fn modes_are_stored_as_their_texts() {
         let shared = "container:db";
         for (field, texts) in [
-            (
-                "network_mode",
-                &["", "bridge", "default", "host", "none", shared, "front"][..],
-            ),
+            ("network_mode", &["", "bridge", "default", "host", "none", shared, "front"][..]),
             ("pid_mode", &["", "host", shared]),
-            (
-                "ipc_mode",
-                &["", "private", "none", "shareable", "host", shared],
-            ),
+            ("ipc_mode", &["", "private", "none", "shareable", "host", shared]),
             ("uts_mode", &["", "host"]),
             ("userns_mode", &["", "host"]),
         ] {

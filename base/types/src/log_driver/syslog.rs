@@ -7,12 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{LogDriverError, LogReceiver, boolean, error};
 
 pub(super) const OPTIONS: [&str; 3] = ["syslog-address", "syslog-facility", "syslog-format"];
-pub(super) const TLS_OPTIONS: [&str; 4] = [
-    "syslog-tls-ca-cert",
-    "syslog-tls-cert",
-    "syslog-tls-key",
-    "syslog-tls-skip-verify",
-];
+pub(super) const TLS_OPTIONS: [&str; 4] =
+    ["syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify"];
 
 /// Start of addresses of servers with TLS.
 const TLS_SCHEME: &str = "tcp+tls://";
@@ -160,11 +156,7 @@ fn tls(options: &BTreeMap<String, String>) -> Result<SyslogTls, LogDriverError> 
         (Some(_), None) => return Err(error(certificate, format!("it requires {key}"))),
         (None, Some(_)) => return Err(error(key, format!("it requires {certificate}"))),
     };
-    Ok(SyslogTls {
-        ca: path(ca)?,
-        client,
-        skip_verify: boolean(options, skip_verify)?,
-    })
+    Ok(SyslogTls { ca: path(ca)?, client, skip_verify: boolean(options, skip_verify)? })
 }
 
 fn parse_address(text: &str) -> Option<SyslogAddress> {
@@ -178,9 +170,7 @@ fn parse_address(text: &str) -> Option<SyslogAddress> {
         Some((host, port)) if !port.contains(']') => (host, port.parse().ok()?),
         _ => (rest, PORT),
     };
-    let inner = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'));
+    let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     let host = match inner {
         Some(address) => address.parse::<std::net::Ipv6Addr>().ok()?.to_string(),

@@ -8,16 +8,11 @@ fn driver(line: &str) -> LogDriver {
     let name = words.next().unwrap().to_owned();
     let options = words.map(|word| word.split_once('=').unwrap());
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    LogDriver {
-        name,
-        options: options.collect(),
-    }
+    LogDriver { name, options: options.collect() }
 }
 
 fn parsed(line: &str) -> LogSettings {
-    driver(line)
-        .parse()
-        .unwrap_or_else(|error| panic!("{line}: {error}"))
+    driver(line).parse().unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
 #[test]
@@ -46,9 +41,7 @@ fn output_has_details_and_a_buffer() {
     let settings = parsed("local labels=a,b env=C tag=x mode=non-blocking max-buffer-size=4m");
     let selected = |selector: &DetailSelector| {
         let names = ["a", "b", "C", "com.a", "team.x"].into_iter();
-        names
-            .filter(|name| selector.selects(name))
-            .collect::<Vec<_>>()
+        names.filter(|name| selector.selects(name)).collect::<Vec<_>>()
     };
     assert_eq!(selected(&settings.labels), ["a", "b"]);
     assert_eq!(selected(&settings.env), ["C"]);
@@ -99,18 +92,9 @@ fn syslog_servers_have_defaults() {
             3,
             SyslogFormat::Rfc3164,
         ),
-        (
-            " syslog-address=unixgram:///run/log",
-            unix("/run/log"),
-            3,
-            SyslogFormat::Rfc3164,
-        ),
+        (" syslog-address=unixgram:///run/log", unix("/run/log"), 3, SyslogFormat::Rfc3164),
     ] {
-        let expected = LogReceiver::Syslog {
-            address,
-            facility,
-            format,
-        };
+        let expected = LogReceiver::Syslog { address, facility, format };
         let receiver = parsed(&format!("syslog{options}")).receiver;
         assert_eq!(receiver, Some(expected), "{options}");
     }
@@ -162,19 +146,10 @@ fn options_of_the_node_are_defaults_of_the_same_driver() {
     assert_eq!(LogDriver::of_task(Some(&same), &node), merged);
     let node = driver("syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca");
     for (task, merged) in [
-        (
-            "syslog",
-            "syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca",
-        ),
-        (
-            "syslog syslog-address=udp://b",
-            "syslog syslog-address=udp://b",
-        ),
+        ("syslog", "syslog syslog-address=tcp+tls://a syslog-tls-ca-cert=/ca"),
+        ("syslog syslog-address=udp://b", "syslog syslog-address=udp://b"),
     ] {
-        assert_eq!(
-            LogDriver::of_task(Some(&driver(task)), &node),
-            driver(merged)
-        );
+        assert_eq!(LogDriver::of_task(Some(&driver(task)), &node), driver(merged));
     }
     let other = driver("json-file");
     assert_eq!(LogDriver::of_task(Some(&other), &node), other);

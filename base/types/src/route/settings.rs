@@ -35,11 +35,7 @@ pub struct ProxySettings {
 
 impl Default for ProxySettings {
     fn default() -> Self {
-        Self {
-            http_port: 80,
-            https_port: 443,
-            trusted_proxies: vec![],
-        }
+        Self { http_port: 80, https_port: 443, trusted_proxies: vec![] }
     }
 }
 

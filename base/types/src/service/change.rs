@@ -23,10 +23,7 @@ impl Service {
                 if self.rollout().has_taken_over && !self.is_working_version(&changed.spec) =>
             {
                 let mut base = self.clone();
-                base.rollout = Some(Rollout {
-                    working: Working::Spec,
-                    ..self.rollout()
-                });
+                base.rollout = Some(Rollout { working: Working::Spec, ..self.rollout() });
                 base.deployed(changed, Trials::Apply)
             }
             Effect::Begin | Effect::Replace | Effect::TakeOver => {
@@ -95,16 +92,9 @@ impl Service {
     pub fn promoted(&self, skips_all: bool, now: Timestamp) -> Option<Self> {
         let trial = self.open_trial()?;
         let next = match self.phase().effect(Event::Promotion) {
-            _ if skips_all => Trial {
-                state: TrialState::Passed,
-                ..trial
-            },
+            _ if skips_all => Trial { state: TrialState::Passed, ..trial },
             Effect::Advance if trial.has_reached_step() => trial.advanced(),
-            Effect::Retry => Trial {
-                state: TrialState::Starting,
-                resumed_at: now,
-                ..trial
-            },
+            Effect::Retry => Trial { state: TrialState::Starting, resumed_at: now, ..trial },
             _ => return None,
         };
         Some(self.clone().with_trial(next))
@@ -116,11 +106,7 @@ impl Service {
         let mut rollout = self.rollout();
         self.update_status = status;
         if rollout.outcome != Outcome::Succeeded {
-            rollout.outcome = if self.is_paused() {
-                Outcome::Failed
-            } else {
-                Outcome::Unfinished
-            };
+            rollout.outcome = if self.is_paused() { Outcome::Failed } else { Outcome::Unfinished };
         }
         rollout.has_taken_over &= self.is_changing() && !self.is_paused();
         self.rollout = Some(rollout);
@@ -151,10 +137,7 @@ impl Service {
         };
         let replicas = autoscale.limit(before);
         self.spec.mode = ServiceMode::Replicated { replicas };
-        let new = |reason: &str| Scaling {
-            reason: reason.to_owned(),
-            ..Scaling::default()
-        };
+        let new = |reason: &str| Scaling { reason: reason.to_owned(), ..Scaling::default() };
         self.scaling = Some(match scaling {
             _ if replicas > before => new("the minimum"),
             _ if replicas < before => new("the maximum"),
@@ -164,11 +147,7 @@ impl Service {
     }
 
     fn scaled_like(&self, spec: ServiceSpec) -> Self {
-        let mut changed = Self {
-            spec,
-            rollout: Some(self.rollout()),
-            ..self.clone()
-        };
+        let mut changed = Self { spec, rollout: Some(self.rollout()), ..self.clone() };
         changed.keep_scale(self.spec.mode, self.scaling.as_ref());
         changed
     }
@@ -176,9 +155,7 @@ impl Service {
     /// Whether this spec adds steps to a deployment that had none.
     fn gains_trial(&self, new: &ServiceSpec) -> bool {
         self.spec.update_steps().is_empty()
-            && self
-                .fallback()
-                .is_some_and(|stable| needs_trial(stable, new))
+            && self.fallback().is_some_and(|stable| needs_trial(stable, new))
     }
 
     /// Keeps the present deployment, and gives the previous spec its part of the change.
@@ -203,17 +180,11 @@ impl Service {
     fn taken_over(&self) -> Self {
         let trial = self.trial.map(|trial| Trial {
             state: TrialState::RolledBack,
-            first_stable_version: Version {
-                index: trial.withdrawn_version.index + 1,
-            },
+            first_stable_version: Version { index: trial.withdrawn_version.index + 1 },
             stable_version: self.spec_version,
             ..Trial::default()
         });
-        Self {
-            trial,
-            rollout: Some(self.rollout().succeeded()),
-            ..self.clone()
-        }
+        Self { trial, rollout: Some(self.rollout().succeeded()), ..self.clone() }
     }
 
     /// Begins the deployment of `changed`, and withdraws the present candidates.
@@ -235,11 +206,7 @@ impl Service {
         let present = self.present_deployment();
         let keeps_tasks = !is_new && self.fallback().is_none() && self.job_status.is_none();
         changed.rollout = Some(Rollout {
-            outcome: if keeps_tasks {
-                before.outcome
-            } else {
-                Outcome::Unfinished
-            },
+            outcome: if keeps_tasks { before.outcome } else { Outcome::Unfinished },
             working: match before.working {
                 _ if is_tried => Working::Previous,
                 Working::Neither => Working::Neither,
@@ -307,9 +274,7 @@ fn needs_trial(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
 /// Changed steps apply at the present position.
 fn with_steps(trial: Trial, old: &ServiceSpec, new: &ServiceSpec) -> Trial {
     let steps = new.update_steps();
-    let share = steps
-        .get(usize::from(trial.passed_steps))
-        .map(|step| step.share);
+    let share = steps.get(usize::from(trial.passed_steps)).map(|step| step.share);
     let state = match trial.state {
         state if !trial.is_open() || steps == old.update_steps() => state,
         _ if steps.is_empty() => TrialState::Passed,

@@ -65,8 +65,7 @@ impl ServiceSpec {
     /// Time in which the tasks of a new version must listen on the ports of its routes; zero has no limit.
     #[must_use]
     pub fn listen_timeout(&self) -> Duration {
-        self.setting(UPDATE_LISTEN_TIMEOUT, time)
-            .unwrap_or(LISTEN_TIMEOUT_DEFAULT)
+        self.setting(UPDATE_LISTEN_TIMEOUT, time).unwrap_or(LISTEN_TIMEOUT_DEFAULT)
     }
 
     #[must_use]
@@ -82,8 +81,7 @@ impl ServiceSpec {
 
     #[must_use]
     pub fn update_matches(&self) -> Vec<Match> {
-        self.setting(UPDATE_MATCH, trial::matches)
-            .unwrap_or_default()
+        self.setting(UPDATE_MATCH, trial::matches).unwrap_or_default()
     }
 
     /// In percentage points above the rate of the stable tasks.
@@ -114,10 +112,7 @@ impl ServiceSpec {
     /// Whether its tasks need the ingress network, for the routing mesh or for proxies.
     #[must_use]
     pub fn needs_ingress(&self) -> bool {
-        self.endpoint
-            .ports
-            .iter()
-            .any(|port| port.mode == PublishMode::Ingress)
+        self.endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
             || self.has_routes()
     }
 

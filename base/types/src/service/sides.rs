@@ -102,8 +102,7 @@ impl Service {
 
     /// Whether this spec gives up the deployment in progress for the tasks before it.
     pub(super) fn is_working_version(&self, spec: &ServiceSpec) -> bool {
-        self.fallback()
-            .is_some_and(|working| !working.needs_other_tasks(spec))
+        self.fallback().is_some_and(|working| !working.needs_other_tasks(spec))
     }
 
     /// The kind of a write of this spec.
@@ -114,11 +113,7 @@ impl Service {
         // The version that works may not be able to use a secret that is being deployed.
         let is_deployed_secret = self.fallback().is_some_and(|working| {
             let mut deployed = working.task.later_secrets(&old.task);
-            deployed.any(|(id, _)| {
-                old.task
-                    .later_secrets(&new.task)
-                    .any(|(other, _)| other == id)
-            })
+            deployed.any(|(id, _)| old.task.later_secrets(&new.task).any(|(other, _)| other == id))
         });
         // A first route or port replaces tasks, like a restart. During a deployment, both sides need it.
         let is_version = match self.fallback() {
@@ -155,10 +150,8 @@ impl ServiceSpec {
     /// Whether visitors get the same from both, so that a trial of one also speaks for the other.
     #[must_use]
     pub fn is_same_release(&self, other: &Self) -> bool {
-        let unforced = TaskSpec {
-            force_update: self.task.force_update,
-            ..TaskSpec::clone(&other.task)
-        };
+        let unforced =
+            TaskSpec { force_update: self.task.force_update, ..TaskSpec::clone(&other.task) };
         unforced.is_same_work(&self.task) && !has_other_target(&self.routes(), &other.routes())
     }
 
@@ -178,11 +171,7 @@ impl ServiceSpec {
         follow(&mut endpoint.mode, &old.endpoint.mode, &new.endpoint.mode);
         let affinity = &mut endpoint.affinity;
         follow(affinity, &old.endpoint.affinity, &new.endpoint.affinity);
-        share_ports(
-            &mut endpoint.ports,
-            &old.endpoint.ports,
-            &new.endpoint.ports,
-        );
+        share_ports(&mut endpoint.ports, &old.endpoint.ports, &new.endpoint.ports);
         for key in old.labels.keys().chain(new.labels.keys()) {
             match new.labels.get(key) {
                 value if value == old.labels.get(key) || key.starts_with(UPDATE_PREFIX) => {}

@@ -36,15 +36,10 @@ impl FromStr for Match {
         let (name, value) = rest.split_once('=').ok_or(FORM)?;
         let is_valid = matches!(kind, "cookie" | "header")
             && !name.is_empty()
-            && name
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+            && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
             && value.bytes().all(|it| it.is_ascii_graphic() && it != b';');
-        let parsed = Self {
-            is_cookie: kind == "cookie",
-            name: name.to_owned(),
-            value: value.to_owned(),
-        };
+        let parsed =
+            Self { is_cookie: kind == "cookie", name: name.to_owned(), value: value.to_owned() };
         is_valid.then_some(parsed).ok_or_else(|| FORM.to_owned())
     }
 }
@@ -58,10 +53,7 @@ impl fmt::Display for Match {
 
 /// Parses the percentage points by which the candidates' error rate may exceed that of stable tasks.
 pub fn error_rate(text: &str) -> Result<f64, String> {
-    let number = text
-        .trim()
-        .strip_suffix('%')
-        .and_then(|it| it.trim_end().parse().ok());
+    let number = text.trim().strip_suffix('%').and_then(|it| it.trim_end().parse().ok());
     let rate = number.filter(|rate| (0.0..100.0).contains(rate));
     rate.ok_or_else(|| "it must be a percentage below 100%, such as 2% or 0.5%".to_owned())
 }
@@ -80,10 +72,7 @@ impl RequestCounts {
     #[expect(clippy::cast_precision_loss, reason = "a ratio, not a count")]
     pub fn error_rates(&self) -> (f64, f64) {
         let rate = |errors: u64, all: u64| 100.0 * errors as f64 / all.max(1) as f64;
-        (
-            rate(self.candidate_errors, self.candidate),
-            rate(self.stable_errors, self.stable),
-        )
+        (rate(self.candidate_errors, self.candidate), rate(self.stable_errors, self.stable))
     }
 
     #[must_use]
@@ -115,26 +104,16 @@ mod tests {
             (1000, 120, 1000, 100, Verdict::Good),
             (1000, 121, 1000, 100, Verdict::Bad),
         ] {
-            let counts = RequestCounts {
-                stable,
-                stable_errors,
-                candidate,
-                candidate_errors,
-            };
+            let counts = RequestCounts { stable, stable_errors, candidate, candidate_errors };
             assert_eq!(counts.verdict(2.0), verdict, "{counts:?}");
         }
     }
 
     #[test]
     fn invalid_settings_are_rejected() {
-        for text in [
-            "beta=1",
-            "cookie:beta",
-            "query:a=1",
-            "header:=1",
-            "cookie:a=1;b=2",
-            "header:ä=1",
-        ] {
+        for text in
+            ["beta=1", "cookie:beta", "query:a=1", "header:=1", "cookie:a=1;b=2", "header:ä=1"]
+        {
             assert!(matches(text).is_err(), "{text}");
         }
         for text in ["2", "-1%", "100%", "NaN%", "%"] {

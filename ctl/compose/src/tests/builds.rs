@@ -18,11 +18,7 @@ fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
 
 #[test]
 fn each_base_is_built_once_and_before_its_users() {
-    let needs = [
-        ("a", "'x=service:b', 'y=service:c'"),
-        ("b", "'x=service:c'"),
-        ("c", "'x=files'"),
-    ];
+    let needs = [("a", "'x=service:b', 'y=service:c'"), ("b", "'x=service:c'"), ("c", "'x=files'")];
     assert_eq!(bases(&needs).as_deref(), Ok("cb"));
 }
 
@@ -34,9 +30,6 @@ fn bases_that_cannot_be_built_are_named() {
         ("'x=service:a'", "\"a\" needs this image itself"),
     ] {
         let found = bases(&[("a", "'x=service:b'"), ("b", contexts)]).unwrap_err();
-        assert!(
-            found.starts_with("services.b.build") && found.contains(problem),
-            "{found}"
-        );
+        assert!(found.starts_with("services.b.build") && found.contains(problem), "{found}");
     }
 }

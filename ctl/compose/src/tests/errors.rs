@@ -10,10 +10,7 @@ fn with(keys: &str) -> String {
 #[test]
 fn refusals_of_docker_name_their_cause() {
     for (text, expected) in [
-        (
-            "services: {a: {image: x, nope: 1}}",
-            "services.a.nope: unknown key",
-        ),
+        ("services: {a: {image: x, nope: 1}}", "services.a.nope: unknown key"),
         (
             "version: \"1\"\nservices: {a: {image: x}}",
             "compose.yaml:1:1: version: invalid value \"1\": use 2.0 to",
@@ -43,10 +40,7 @@ fn refusals_of_docker_name_their_cause() {
             "services: {a: {image: x, secrets: [s]}}",
             "services.a.secrets.0: secret \"s\" is not defined",
         ),
-        (
-            "services: {a: {command: x}}",
-            "services.a: the key \"image\" is required",
-        ),
+        ("services: {a: {command: x}}", "services.a: the key \"image\" is required"),
         (
             "services: {a: {image: x}}\nvolumes: {v: {external: true, driver: local}}",
             "compose.yaml:2:31: volumes.v.driver: it has no effect on an external object",
@@ -55,10 +49,7 @@ fn refusals_of_docker_name_their_cause() {
             "services: {a: {image: x,\n  image: y}}",
             "compose.yaml:2:3: key \"image\" is already defined in line 1",
         ),
-        (
-            "a: {image: x}",
-            "a: services belong into the section \"services\"",
-        ),
+        ("a: {image: x}", "a: services belong into the section \"services\""),
         ("", "compose.yaml: the file is empty"),
         ("- a", "it must be a map with keys such as \"services\""),
     ] {
@@ -74,11 +65,7 @@ fn files_that_docker_refuses_are_accepted() {
         "version: 3\nservices: {a: {image: x, deploy: {resources: {limits: {memory: 1g, cpus: 0.5}}}}}",
     ] {
         let limits = service(text).task.resources.limits;
-        assert_eq!(
-            (limits.memory_bytes, limits.nano_cpus),
-            (1 << 30, 500_000_000),
-            "{text}"
-        );
+        assert_eq!((limits.memory_bytes, limits.nano_cpus), (1 << 30, 500_000_000), "{text}");
     }
 }
 
@@ -101,11 +88,8 @@ fn keys_without_effect_say_what_to_use_instead() {
             Err(errors) => assert!(errors.to_string().contains(expected), "{keys}: {errors}"),
         }
         let key = keys.split(':').next().unwrap();
-        let input = Input {
-            directory: "/app".into(),
-            ignored: vec![key.to_owned()],
-            ..Input::default()
-        };
+        let input =
+            Input { directory: "/app".into(), ignored: vec![key.to_owned()], ..Input::default() };
         assert!(load(&input, &machine).is_ok(), "--ignore {key}");
     }
 }
@@ -114,11 +98,7 @@ fn keys_without_effect_say_what_to_use_instead() {
 fn no_value_is_dropped_silently() {
     use Dialect::{Compose, Stack};
     for (dialect, keys, expected) in [
-        (
-            Stack,
-            "ulimits: {nofile: {soft: 5}}",
-            "\"hard\" is required",
-        ),
+        (Stack, "ulimits: {nofile: {soft: 5}}", "\"hard\" is required"),
         (Stack, "gpus: [{options: {a: b}}]", "gpus.0.options: "),
         (Stack, "cpus: 1\n    cpu_quota: 50000", "different limits"),
         (Stack, "pull_policy: never", "a.pull_policy: "),
@@ -145,10 +125,7 @@ fn no_value_is_dropped_silently() {
         assert!(errors.contains(expected), "{keys}: {errors}");
     }
     let placement = &service(&with("platform: linux/arm64/v8")).task.placement;
-    assert_eq!(
-        placement.constraints,
-        ["node.platform.os==linux", "node.platform.arch==arm64"]
-    );
+    assert_eq!(placement.constraints, ["node.platform.os==linux", "node.platform.arch==arm64"]);
     for keys in ["profiles: []", "profiles:"] {
         assert_eq!(service(&with(keys)), service(&with("")), "{keys}");
     }
@@ -156,18 +133,11 @@ fn no_value_is_dropped_silently() {
 
 #[test]
 fn only_local_containers_use_the_file_of_a_parent_directory() {
-    let input = |dialect| Input {
-        directory: "/app/src".into(),
-        dialect,
-        ..Input::default()
-    };
+    let input = |dialect| Input { directory: "/app/src".into(), dialect, ..Input::default() };
     let machine = Machine::new(&with(""));
     assert!(load(&input(Dialect::Compose), &machine).is_ok());
     let errors = load(&input(Dialect::Stack), &machine).unwrap_err();
-    assert_eq!(
-        errors.to_string(),
-        "/app/src: it has no compose.yaml: use -c FILE"
-    );
+    assert_eq!(errors.to_string(), "/app/src: it has no compose.yaml: use -c FILE");
 }
 
 #[test]
@@ -179,10 +149,7 @@ fn builds_have_the_flags_of_the_command() {
     let build = service.build.as_ref().unwrap();
     assert_eq!(service.image(), format!("{}-a", project.name));
     assert_eq!(build.context, "/app/web");
-    assert_eq!(
-        build.flags,
-        ["--build-arg=V=1", "--pull", "--file=/app/web/D"]
-    );
+    assert_eq!(build.flags, ["--build-arg=V=1", "--pull", "--file=/app/web/D"]);
     let errors = Machine::new(&with("build: {taget: a}")).errors(Dialect::Compose);
     assert!(errors.contains("did you mean \"target\"?"), "{errors}");
 }
@@ -192,11 +159,8 @@ fn all_errors_are_reported_at_once() {
     let text = "services:\n  a:\n    image: X Y\n    ports: ['99999:80', '80:80/icmp']\n    user: [1]\n  b:\n    \
         depends_on: [c]\n    image: x\n    stop_grace_period: 10\n    shm_size: ${SIZE:?}\n";
     let errors = Machine::new(text).load(Dialect::Compose).unwrap_err();
-    let places: Vec<(u32, &str)> = errors
-        .0
-        .iter()
-        .map(|it| (it.position.line(), it.path.as_str()))
-        .collect();
+    let places: Vec<(u32, &str)> =
+        errors.0.iter().map(|it| (it.position.line(), it.path.as_str())).collect();
     let expected = [
         (3, "services.a.image"),
         (4, "services.a.ports.0"),
@@ -212,14 +176,8 @@ fn all_errors_are_reported_at_once() {
 #[test]
 fn dependencies_that_cannot_be_fulfilled_are_rejected() {
     for (services, expected) in [
-        (
-            "a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}",
-            "a -> b -> a",
-        ),
-        (
-            "a: {image: x, depends_on: [b]}, b: {image: x, profiles: [p]}",
-            "use --profile",
-        ),
+        ("a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}", "a -> b -> a"),
+        ("a: {image: x, depends_on: [b]}, b: {image: x, profiles: [p]}", "use --profile"),
         (
             "a: {image: x, depends_on: {b: {condition: service_healthy}}}, b: {image: x, healthcheck: {disable: true}}",
             "service \"b\" has no health check",
@@ -254,13 +212,7 @@ fn objects_of_a_stack_lead_back_to_the_files() {
             "key",
             "compose.yaml:8:15: services.web.secrets.0",
         ),
-        (
-            Service,
-            "shop_web",
-            "Placement",
-            "",
-            "compose.yaml:3:3: services.web",
-        ),
+        (Service, "shop_web", "Placement", "", "compose.yaml:3:3: services.web"),
         (Secret, "key", "", "", "compose.yaml:10:3: secrets.key"),
     ] {
         let origin = project.origin(kind, name, field, value).unwrap();

@@ -16,10 +16,7 @@ fn files_beyond_the_limits_are_refused() {
     }
     let extends = |base: &str| {
         let services = (0..5000).map(|number| format!("  s{number}: {{extends: base}}\n"));
-        format!(
-            "services:\n  base: {{{base}}}\n{}",
-            services.collect::<String>()
-        )
+        format!("services:\n  base: {{{base}}}\n{}", services.collect::<String>())
     };
     let environment = (0..500).map(|it| format!("V{it}: 1, ")).collect::<String>();
     for (name, text, expected) in [
@@ -29,21 +26,11 @@ fn files_beyond_the_limits_are_refused() {
         ("lists", "[".repeat(10_000), "nested deeper than 64 levels"),
         (
             "maps",
-            (0..10_000)
-                .map(|level| " ".repeat(level.min(200)) + "a:\n")
-                .collect(),
+            (0..10_000).map(|level| " ".repeat(level.min(200)) + "a:\n").collect(),
             "compose.yaml",
         ),
-        (
-            "values",
-            format!("[{}a]", "a, ".repeat(400_000)),
-            "more than 100000 values",
-        ),
-        (
-            "own anchor",
-            "a: &a [*a]".to_owned(),
-            "part of its own anchor",
-        ),
+        ("values", format!("[{}a]", "a, ".repeat(400_000)), "more than 100000 values"),
+        ("own anchor", "a: &a [*a]".to_owned(), "part of its own anchor"),
         (
             "extends",
             extends(&format!("image: x, environment: {{{environment}}}")),
@@ -57,10 +44,6 @@ fn files_beyond_the_limits_are_refused() {
     ] {
         let machine = Machine::new(&text).variable("LONG", &"x".repeat(100_000));
         let errors = machine.errors(Dialect::Stack);
-        assert!(
-            errors.contains(expected),
-            "{name}: {}",
-            &errors[..errors.len().min(500)]
-        );
+        assert!(errors.contains(expected), "{name}: {}", &errors[..errors.len().min(500)]);
     }
 }

@@ -9,9 +9,7 @@ fn later_files_change_earlier_ones() {
     let later = "services:\n  a:\n    command: three\n    environment: {B: 2}\n    ports: [\"80:8080\", \"82:9\"]\n    dns: [10.0.0.2]\n    \
         tty: false\n    volumes: [/c:/x:ro]\n    cap_add: !override [CHOWN]\n    labels: !reset\n";
     let machine = Machine::new(base).file("later.yaml", later);
-    let project = machine
-        .load_files(Dialect::Stack, &["compose.yaml", "later.yaml"])
-        .unwrap();
+    let project = machine.load_files(Dialect::Stack, &["compose.yaml", "later.yaml"]).unwrap();
     let spec = project.stack().services.remove(0);
     let container = &spec.task.container;
     assert_eq!(container.args, ["three"]);
@@ -20,21 +18,12 @@ fn later_files_change_earlier_ones() {
     assert!(!container.tty);
     let mounts = container.mounts.iter().map(|mount| mount.source.as_str());
     assert_eq!(mounts.collect::<Vec<_>>(), ["/c", "/b"]);
-    assert_eq!(
-        container.capability_add,
-        [types::Text::from("CAP_CHOWN")].into()
-    );
+    assert_eq!(container.capability_add, [types::Text::from("CAP_CHOWN")].into());
     assert_eq!(container.labels.len(), 1);
-    let ports = spec
-        .endpoint
-        .ports
-        .iter()
-        .map(|port| (port.published_port, port.target_port));
+    let ports = spec.endpoint.ports.iter().map(|port| (port.published_port, port.target_port));
     assert_eq!(ports.collect::<Vec<_>>(), [(80, 8080), (81, 81), (82, 9)]);
     // The Compose Specification adds a port that differs in any part.
-    let project = machine
-        .load_files(Dialect::Compose, &["compose.yaml", "later.yaml"])
-        .unwrap();
+    let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]).unwrap();
     let container = project.container(&project.services[0], 1);
     assert_eq!(container.spec.ports.len(), 5);
 }
@@ -53,15 +42,9 @@ fn overrides_of_a_directory_are_for_developers() {
 fn services_extend_others_of_the_same_and_of_other_files() {
     let text = "services:\n  a: {extends: b, command: run}\n  b: {extends: {file: lib/base.yaml, service: c}, environment: {A: 1}}\n";
     let other = "services: {c: {extends: d, volumes: [./data:/data]}, d: {image: x, environment: {A: 0, B: 0}}}";
-    let project = Machine::new(text)
-        .file("lib/base.yaml", other)
-        .load(Dialect::Stack)
-        .unwrap();
+    let project = Machine::new(text).file("lib/base.yaml", other).load(Dialect::Stack).unwrap();
     let container = &project.stack().services[0].task.container;
-    assert_eq!(
-        (&container.image[..], &container.args[..]),
-        ("x", &["run".to_owned()][..])
-    );
+    assert_eq!((&container.image[..], &container.args[..]), ("x", &["run".to_owned()][..]));
     assert_eq!(container.env, ["A=1", "B=0"]);
     assert_eq!(container.mounts[0].source, "/app/lib/data");
     let errors =
@@ -73,17 +56,14 @@ fn services_extend_others_of_the_same_and_of_other_files() {
 fn included_applications_keep_their_paths_and_variables() {
     let text = "include: [db/compose.yaml, {path: db/compose.yaml}]\nservices: {a: {image: x, depends_on: [db]}}\n";
     let db = "name: other\nservices: {db: {image: \"db:$TAG\", volumes: [./data:/data]}}";
-    let machine = Machine::new(text)
-        .file("db/compose.yaml", db)
-        .file("db/.env", "TAG=17");
+    let machine = Machine::new(text).file("db/compose.yaml", db).file("db/.env", "TAG=17");
     let project = machine.load(Dialect::Stack).unwrap();
     assert_eq!(project.name, "app");
     let container = &project.stack().services[1].task.container;
     assert_eq!(container.image, "db:17");
     assert_eq!(container.mounts[0].source, "/app/db/data");
-    let errors = machine
-        .file("db/compose.yaml", "include: [../compose.yaml]")
-        .errors(Dialect::Stack);
+    let errors =
+        machine.file("db/compose.yaml", "include: [../compose.yaml]").errors(Dialect::Stack);
     assert!(errors.contains("includes itself"), "{errors}");
 }
 
@@ -96,11 +76,8 @@ fn anchors_and_profiles() {
     let services = project.stack().services;
     assert_eq!(services.len(), 1);
     assert_eq!(services[0].task.container.env, ["A=1", "B=2"]);
-    let input = Input {
-        directory: "/app".into(),
-        profiles: vec!["debug".to_owned()],
-        ..Input::default()
-    };
+    let input =
+        Input { directory: "/app".into(), profiles: vec!["debug".to_owned()], ..Input::default() };
     assert_eq!(load(&input, &machine).unwrap().services.len(), 2);
 }
 
@@ -109,11 +86,7 @@ fn hosts_are_combined_in_both_forms() {
     let file = |hosts: &str| format!("services: {{a: {{image: x, extra_hosts: {hosts}}}}}");
     for (base, later, expected) in [
         ("['x:1.1.1.1']", "{y: 2.2.2.2}", "1.1.1.1 x, 2.2.2.2 y"),
-        (
-            "{x: [1.1.1.1, '::1']}",
-            "[y=2.2.2.2]",
-            "1.1.1.1 x, ::1 x, 2.2.2.2 y",
-        ),
+        ("{x: [1.1.1.1, '::1']}", "[y=2.2.2.2]", "1.1.1.1 x, ::1 x, 2.2.2.2 y"),
         ("{x: 1.1.1.1}", "{x: 2.2.2.2}", "1.1.1.1 x, 2.2.2.2 x"),
         ("{x: 1.1.1.1}", "{x: !override 2.2.2.2}", "2.2.2.2 x"),
         ("[x=1.1.1.1]", "!override {y: 2.2.2.2}", "2.2.2.2 y"),
@@ -122,11 +95,7 @@ fn hosts_are_combined_in_both_forms() {
         let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]);
         let spec = project.unwrap().stack().services.remove(0);
         let hosts = spec.task.container.hosts.iter().map(ToString::to_string);
-        assert_eq!(
-            hosts.collect::<Vec<_>>().join(", "),
-            expected,
-            "{base} {later}"
-        );
+        assert_eq!(hosts.collect::<Vec<_>>().join(", "), expected, "{base} {later}");
     }
 }
 
@@ -153,10 +122,8 @@ fn later_files_replace_health_checks_devices_and_subnets() {
 fn including_file_changes_included_services() {
     let text = "include: [{path: db.yaml, env_file: [1.env, 2.env]}]\nservices: {db: {environment: {A: own}}}";
     let db = "services: {db: {image: 'db:$TAG', environment: [A=1, B=1]}}";
-    let machine = Machine::new(text)
-        .file("db.yaml", db)
-        .file("1.env", "TAG=1")
-        .file("2.env", "TAG=${TAG}2");
+    let machine =
+        Machine::new(text).file("db.yaml", db).file("1.env", "TAG=1").file("2.env", "TAG=${TAG}2");
     let project = machine.load(Dialect::Compose).unwrap();
     let container = &project.stack().services[0].task.container;
     assert_eq!(container.image, "db:12");

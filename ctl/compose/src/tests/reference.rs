@@ -12,10 +12,7 @@ use serde_json::{Value, json};
 use crate::Dialect;
 use outcome::Outcome;
 
-const PAGE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../docs/reference/compose.md"
-);
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose.md");
 
 /// The page up to its tables.
 const INTRODUCTION: &str = include_str!("reference/introduction.txt");
@@ -63,10 +60,7 @@ fn every_key_of_the_reader_has_a_sample() {
     missing.retain(|path| !path.starts_with("services.") || path.starts_with("services.NAME."));
     missing.retain(|path| !path.contains(".networks.default."));
     missing.retain(|path| rows.iter().all(|row| row.path != *path));
-    assert!(
-        missing.is_empty(),
-        "add to ctl/compose/src/tests/reference/samples.txt: {missing:#?}"
-    );
+    assert!(missing.is_empty(), "add to ctl/compose/src/tests/reference/samples.txt: {missing:#?}");
 }
 
 /// A line of the samples.
@@ -91,10 +85,7 @@ impl Sample {
             None => (line, None),
         };
         let (rest, context) = rest.split_once(" with ").unwrap_or((rest, "{}"));
-        let (key, value) = rest
-            .trim_start()
-            .split_once(' ')
-            .expect("a key has a value");
+        let (key, value) = rest.trim_start().split_once(' ').expect("a key has a value");
         Self {
             indent: line.len() - line.trim_start().len(),
             key,
@@ -159,12 +150,7 @@ fn rows(
                 }
             }
         }
-        all.push(Row {
-            path,
-            value: sample.value,
-            outcomes,
-            note: sample.note,
-        });
+        all.push(Row { path, value: sample.value, outcomes, note: sample.note });
         all.extend(children);
     }
     all
@@ -214,14 +200,11 @@ fn page(rows: &[Row]) -> String {
 }
 
 fn line(row: &Row, key: &str, shows_value: bool) -> String {
-    let mut key = NAMES.iter().fold(key.replace(".0.", "[]."), |key, name| {
-        key.replace(&format!(".{name}."), ".NAME.")
-    });
+    let mut key = NAMES
+        .iter()
+        .fold(key.replace(".0.", "[]."), |key, name| key.replace(&format!(".{name}."), ".NAME."));
     if shows_value {
-        key += &format!(
-            ": {}",
-            row.value.as_str().expect("repeated keys have texts")
-        );
+        key += &format!(": {}", row.value.as_str().expect("repeated keys have texts"));
     }
     let reasons = row.outcomes.iter().filter_map(|outcome| match outcome {
         Outcome::Supported => None,

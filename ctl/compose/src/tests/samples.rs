@@ -43,14 +43,7 @@ fn stack(files: &[&str]) -> StackSpec {
 
 #[test]
 fn samples_produce_the_objects_of_docker() {
-    for name in [
-        "shop",
-        "edge",
-        "monitor",
-        "batch",
-        "base+production",
-        "wide",
-    ] {
+    for name in ["shop", "edge", "monitor", "batch", "base+production", "wide"] {
         let files: Vec<&str> = name.split('+').collect();
         let mut found = stack(&files);
         let path = format!("{SAMPLES}/expected/{name}.json");
@@ -60,15 +53,8 @@ fn samples_produce_the_objects_of_docker() {
         let list = |key: &str| expected[key].as_array().unwrap().iter();
 
         found.networks.sort_by(|a, b| a.name.cmp(&b.name));
-        assert_eq!(
-            found.networks,
-            list("networks").map(network).collect::<Vec<_>>(),
-            "{name}"
-        );
-        for (key, contents) in [
-            ("secrets", &mut found.secrets),
-            ("configs", &mut found.configs),
-        ] {
+        assert_eq!(found.networks, list("networks").map(network).collect::<Vec<_>>(), "{name}");
+        for (key, contents) in [("secrets", &mut found.secrets), ("configs", &mut found.configs)] {
             contents.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
             let found = contents.iter().map(|content| {
                 let mut json = json!({
@@ -81,11 +67,7 @@ fn samples_produce_the_objects_of_docker() {
                 }
                 json
             });
-            assert_eq!(
-                found.collect::<Vec<_>>(),
-                list(key).cloned().collect::<Vec<_>>(),
-                "{name}"
-            );
+            assert_eq!(found.collect::<Vec<_>>(), list(key).cloned().collect::<Vec<_>>(), "{name}");
         }
         found.services.sort_by(|a, b| a.name.cmp(&b.name));
         let expected: Vec<ServiceSpec> = list("services").map(service).collect();
@@ -137,11 +119,7 @@ fn service(json: &Value) -> ServiceSpec {
             aliases.dedup();
         }
     }
-    for preference in task["Placement"]["Preferences"]
-        .as_array_mut()
-        .into_iter()
-        .flatten()
-    {
+    for preference in task["Placement"]["Preferences"].as_array_mut().into_iter().flatten() {
         *preference = preference["Spread"]["SpreadDescriptor"].take();
     }
     let container = &mut task["ContainerSpec"];
@@ -220,9 +198,7 @@ fn dependencies_have_the_names_of_services() {
     let stack = project.stack();
     let dependencies = stack.services.iter().map(|service| {
         let dependencies = service.depends_on.iter();
-        dependencies
-            .map(|it| (it.service.as_str(), it.condition))
-            .collect::<Vec<_>>()
+        dependencies.map(|it| (it.service.as_str(), it.condition)).collect::<Vec<_>>()
     });
     let expected = [
         vec![],
@@ -231,10 +207,7 @@ fn dependencies_have_the_names_of_services() {
         vec![("ordered_app", Started)],
     ];
     assert_eq!(dependencies.collect::<Vec<_>>(), expected);
-    let order = project
-        .start_order()
-        .into_iter()
-        .map(|service| service.name.as_str());
+    let order = project.start_order().into_iter().map(|service| service.name.as_str());
     assert_eq!(order.collect::<Vec<_>>(), ["db", "migrate", "app", "idle"]);
     let idle = &stack.services[3].task.container;
     assert_eq!(*idle.mounts[0].target, *"/scratch", "tmpfs is not lost");
@@ -253,13 +226,7 @@ fn printed_files_describe_the_same_stack() {
         let project = load(&input, &Samples).unwrap();
         let text = project.to_yaml();
         let printed = Printed(text.clone().into_bytes());
-        let again = load(
-            &Input {
-                files: vec!["printed.yml".to_owned()],
-                ..input
-            },
-            &printed,
-        );
+        let again = load(&Input { files: vec!["printed.yml".to_owned()], ..input }, &printed);
         let again = again.unwrap_or_else(|errors| panic!("{name}: {errors}\n{text}"));
         assert_eq!(again.stack(), project.stack(), "{name}:\n{text}");
     }

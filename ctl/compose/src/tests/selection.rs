@@ -28,21 +28,12 @@ fn env_file_selects_files_and_profiles() {
         ("COMPOSE_FILE=sub/x.yaml\nV=top", "top-sub"),
         ("COMPOSE_FILE=\n", "base"),
     ] {
-        assert_eq!(
-            images(&application(env), Dialect::Compose, &[]),
-            expected,
-            "{env}"
-        );
+        assert_eq!(images(&application(env), Dialect::Compose, &[]), expected, "{env}");
     }
     let machine = application(both);
     assert_eq!(images(&machine, Dialect::Stack, &[]), "base");
-    assert_eq!(
-        images(&machine, Dialect::Compose, &["compose.yaml"]),
-        "base backup"
-    );
-    let machine = machine
-        .variable("COMPOSE_FILE", "compose.yaml")
-        .variable("COMPOSE_PROFILES", "");
+    assert_eq!(images(&machine, Dialect::Compose, &["compose.yaml"]), "base backup");
+    let machine = machine.variable("COMPOSE_FILE", "compose.yaml").variable("COMPOSE_PROFILES", "");
     assert_eq!(images(&machine, Dialect::Compose, &[]), "base");
     let errors = application("COMPOSE_FILE=gone.yaml").errors(Dialect::Compose);
     assert!(errors.contains("gone.yaml"), "{errors}");
@@ -65,9 +56,7 @@ fn override_file_has_any_of_four_names() {
 
 #[test]
 fn user_selects_env_files_and_the_project_directory() {
-    let machine = application("V=top\nW=top")
-        .file("1.env", "V=1\nW=1")
-        .file("2.env", "W=2");
+    let machine = application("V=top\nW=top").file("1.env", "V=1\nW=1").file("2.env", "W=2");
     for (env_files, directory, image, name) in [
         (vec![], None, "sub-sub", "sub"),
         (vec!["1.env", "2.env"], None, "1-2", "sub"),

@@ -11,43 +11,28 @@ const CLEAN: &str = "services:\n  web:\n    image: nginx:1\n    ports:\n      - 
 #[test]
 fn files_as_people_save_them_have_the_same_result() {
     let expected = service(CLEAN);
-    let utf16: Vec<u8> = std::iter::once(0xfeff)
-        .chain(CLEAN.encode_utf16())
-        .flat_map(u16::to_le_bytes)
-        .collect();
+    let utf16: Vec<u8> =
+        std::iter::once(0xfeff).chain(CLEAN.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let variants: [(&str, Vec<u8>); 13] = [
         ("byte order mark", format!("\u{feff}{CLEAN}").into()),
         ("CRLF", CLEAN.replace('\n', "\r\n").into()),
         ("UTF-16", utf16),
-        (
-            "tab after the indentation",
-            CLEAN.replace("image: ", "image:\t").into(),
-        ),
-        (
-            "port that YAML 1.1 reads as a number",
-            CLEAN.replace("\"22:22\"", "22:22").into(),
-        ),
+        ("tab after the indentation", CLEAN.replace("image: ", "image:\t").into()),
+        ("port that YAML 1.1 reads as a number", CLEAN.replace("\"22:22\"", "22:22").into()),
         ("unquoted number", CLEAN.replace("\"1\"", "1").into()),
         ("quoted boolean", CLEAN.replace("true", "\"yes\"").into()),
         ("boolean of YAML 1.1", CLEAN.replace("true", "on").into()),
         ("other unit", CLEAN.replace("1g", "1024M").into()),
         (
             "keyword in upper case",
-            CLEAN
-                .replace("    tty", "    deploy: {mode: REPLICATED}\n    tty")
-                .into(),
+            CLEAN.replace("    tty", "    deploy: {mode: REPLICATED}\n    tty").into(),
         ),
         ("other duration", CLEAN.replace("1m30s", "90s").into()),
-        (
-            "comment and end at the end",
-            format!("{CLEAN}  # end\n...\n").into(),
-        ),
+        ("comment and end at the end", format!("{CLEAN}  # end\n...\n").into()),
         ("empty document", format!("---\n{CLEAN}---\n").into()),
     ];
     for (name, text) in variants {
-        let project = Machine::default()
-            .file("compose.yaml", text)
-            .load(Dialect::Stack);
+        let project = Machine::default().file("compose.yaml", text).load(Dialect::Stack);
         let project = project.unwrap_or_else(|errors| panic!("{name}: {errors}"));
         assert_eq!(project.stack().services[0], expected, "{name}");
     }
@@ -55,11 +40,7 @@ fn files_as_people_save_them_have_the_same_result() {
         ("    image", "\timage", "spaces instead of tabs"),
         ("image: ", "image:\u{a0}", "replace the non-breaking space"),
         ("services", "```yaml\nservices", "remove the lines with ```"),
-        (
-            "services",
-            "name: Größe\nservices",
-            "project name \"Größe\": use letters",
-        ),
+        ("services", "name: Größe\nservices", "project name \"Größe\": use letters"),
         ("nginx:1", "Nginx:1", "services.web.image"),
     ] {
         let errors = Machine::new(&CLEAN.replace(from, to)).errors(Dialect::Stack);
@@ -70,11 +51,7 @@ fn files_as_people_save_them_have_the_same_result() {
 #[test]
 fn env_files_as_people_save_them_have_the_same_result() {
     let machine = |name: &str, bytes: &[u8]| {
-        let keys = if name == ".env" {
-            "environment: [A, B]"
-        } else {
-            "env_file: a.env"
-        };
+        let keys = if name == ".env" { "environment: [A, B]" } else { "env_file: a.env" };
         Machine::new(&format!("services: {{a: {{image: x, {keys}}}}}")).file(name, bytes)
     };
     let variants: [&[u8]; 4] = [
@@ -111,10 +88,7 @@ fn values_that_docker_compose_takes_are_read() {
         ("cpus: 1, cpu_quota: -1", "cpus: 1"),
         ("volumes: ['/a:/b:ro,roz']", "volumes: ['/a:/b:ro']"),
         ("volumes: ['./a:/b:roz']", "volumes: ['./a:/b']"),
-        (
-            "deploy: {restart_policy: {condition: unless-stopped}}",
-            "restart: unless-stopped",
-        ),
+        ("deploy: {restart_policy: {condition: unless-stopped}}", "restart: unless-stopped"),
         (
             "restart: always, deploy: {restart_policy: {condition: on-failure}}",
             "restart: on-failure",
@@ -135,11 +109,7 @@ fn local_containers_mount_empty_files() {
     let project = machine.load(Dialect::Compose).unwrap();
     let container = project.container(&project.services[0], 1);
     assert_eq!(container.spec.task.container.mounts[0].source, "/app/empty");
-    assert!(
-        machine
-            .errors(Dialect::Stack)
-            .contains("the content is empty")
-    );
+    assert!(machine.errors(Dialect::Stack).contains("the content is empty"));
 }
 
 #[test]
@@ -179,10 +149,9 @@ fn variables_of_the_user_take_precedence_over_env_files() {
         .file(".env", "TAG=file\nOWN=\"from file\"\n")
         .file("a.env", "C='quoted' # comment\nB=replaced\n")
         .variable("TAG", "user");
-    for (dialect, quoted) in [
-        (Dialect::Compose, "C=quoted"),
-        (Dialect::Stack, "C='quoted' # comment"),
-    ] {
+    for (dialect, quoted) in
+        [(Dialect::Compose, "C=quoted"), (Dialect::Stack, "C='quoted' # comment")]
+    {
         let project = machine.load(dialect).unwrap();
         let container = &project.stack().services[0].task.container;
         assert_eq!(container.image, "x:user");
@@ -195,10 +164,7 @@ fn local_containers_publish_ports_on_their_host() {
     let text = "services:\n  db: {image: x, container_name: main}\n  web:\n    image: x\n    ports: [127.0.0.1:80:80]\n    \
         links: [db:database]\n    network_mode: service:db\n    volumes: [./src:/src:ro, data:/data]\n    secrets: [a, b]\n\
         volumes: {data: }\nsecrets:\n  a: {file: a.txt}\n  b: {content: hidden}\n";
-    let project = Machine::new(text)
-        .file("a.txt", "x")
-        .load(Dialect::Compose)
-        .unwrap();
+    let project = Machine::new(text).file("a.txt", "x").load(Dialect::Compose).unwrap();
     let web = &project.services[1];
     let container = project.container(web, 2);
     assert_eq!(container.name, "app-web-2");
@@ -206,14 +172,8 @@ fn local_containers_publish_ports_on_their_host() {
     assert_eq!(container.spec.links, ["main:database"]);
     assert_eq!(container.spec.ports[0].mode, PublishMode::Host);
     let mounts = &container.spec.task.container.mounts;
-    let sources = mounts
-        .iter()
-        .map(|mount| (mount.source.as_str(), mount.bind.create_mountpoint));
-    let expected = [
-        ("/app/src", true),
-        ("app_data", false),
-        ("/app/a.txt", false),
-    ];
+    let sources = mounts.iter().map(|mount| (mount.source.as_str(), mount.bind.create_mountpoint));
+    let expected = [("/app/src", true), ("app_data", false), ("/app/a.txt", false)];
     assert_eq!(sources.collect::<Vec<_>>(), expected);
     assert_eq!(container.files[0].path, "/run/secrets/b");
     assert!(project.container(&project.services[0], 1).spec.networks[0].network == "app_default");

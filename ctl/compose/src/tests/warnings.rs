@@ -23,10 +23,7 @@ fn keys_that_docker_ignores_have_no_effect() {
         ("links: [b]", "reach each other by name"),
         ("network_mode: 'service:b'", "connect both services"),
         ("networks: {default: {ipv4_address: 10.0.0.9}}", "tasks get"),
-        (
-            "deploy: {placement: {preferences: [{spread: node.id}]}}",
-            "use node.labels.NAME",
-        ),
+        ("deploy: {placement: {preferences: [{spread: node.id}]}}", "use node.labels.NAME"),
         ("depends_on: [c]", "service \"c\" does not exist"),
         ("depends_on: [a]", "a -> a"),
         ("build: {sbom: true}", "no attestations"),
@@ -34,10 +31,7 @@ fn keys_that_docker_ignores_have_no_effect() {
     ] {
         let project = stack(keys, &[]);
         let text = warnings(&project);
-        assert!(
-            text.contains("no effect") && text.contains(expected),
-            "{keys}: {text}"
-        );
+        assert!(text.contains("no effect") && text.contains(expected), "{keys}: {text}");
         assert_eq!(project.stack(), stack("", &[]).stack(), "{keys}");
     }
     assert_eq!(warnings(&stack("privileged: true", &["privileged"])), "");
@@ -59,20 +53,14 @@ fn keys_that_only_docker_ignores_are_named() {
     for keys in ["network_mode: host", "restart: 'no'", "tmpfs: /a"] {
         assert!(warnings(&stack(keys, &[])).contains("is applied"), "{keys}");
     }
-    for keys in [
-        "restart: always",
-        "restart: 'no', deploy: {restart_policy: {condition: any}}",
-    ] {
+    for keys in ["restart: always", "restart: 'no', deploy: {restart_policy: {condition: any}}"] {
         assert_eq!(warnings(&stack(keys, &[])), "", "{keys}");
     }
 }
 
 #[test]
 fn mode_without_a_leading_zero_is_decimal() {
-    let project = stack(
-        "volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 400}}]",
-        &[],
-    );
+    let project = stack("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 400}}]", &[]);
     assert!(warnings(&project).contains("write 0400"));
     let spec = project.stack().services.remove(0);
     assert_eq!(spec.task.container.mounts[0].tmpfs_mode, 0o620);
@@ -81,15 +69,9 @@ fn mode_without_a_leading_zero_is_decimal() {
 #[test]
 fn misplaced_labels_of_swarm_are_reported() {
     for (keys, expected) in [
-        (
-            "labels: [swarm.route=a.example]",
-            "move it to deploy.labels",
-        ),
+        ("labels: [swarm.route=a.example]", "move it to deploy.labels"),
         ("labels: [swarm.network-sent-bps=1m]", "use swarm.network-"),
-        (
-            "deploy: {labels: [swarm.network-send-bps=1m]}",
-            "outside of deploy",
-        ),
+        ("deploy: {labels: [swarm.network-send-bps=1m]}", "outside of deploy"),
     ] {
         let text = warnings(&stack(keys, &[]));
         assert!(text.contains(expected), "{keys}: {text}");

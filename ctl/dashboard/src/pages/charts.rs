@@ -29,11 +29,7 @@ fn chart(
     text: fn(f64) -> String,
 ) -> Markup {
     let meter = &view.feeds.meter;
-    let peak = meter
-        .course
-        .iter()
-        .map(|it| value(&it.1))
-        .fold(0.0, f64::max);
+    let peak = meter.course.iter().map(|it| value(&it.1)).fold(0.0, f64::max);
     let [start, end] =
         [meter.course.first(), meter.course.last()].map(|it| it.map(|it| it.0).unwrap_or_default());
     let points = meter.course.iter().map(|(at, load)| {

@@ -28,34 +28,19 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
 pub(super) fn service(view: &View<'_>, it: &ServiceView, tab: Tab) -> Markup {
     let (service, spec) = (&it.service, &it.service.spec);
     let button = |verb, number| button(view.swarm, verb, it.name(), number);
-    let ended = service
-        .update_status
-        .as_ref()
-        .filter(|_| states::update(it).is_none());
+    let ended = service.update_status.as_ref().filter(|_| states::update(it).is_none());
     let details = facts(&[
         ("Image", image(&spec.task.container.image.to_string())),
         ("Mode", html! { (spec.mode.as_str()) }),
-        (
-            "Stack",
-            it.stack().map(|it| link("stacks", it)).unwrap_or_default(),
-        ),
+        ("Stack", it.stack().map(|it| link("stacks", it)).unwrap_or_default()),
         ("Reached at", html! { (lists::endpoints(it)) }),
         (
             "Constraints",
             html! { @for it in &spec.task.placement.constraints { code { (it) } " " } },
         ),
-        (
-            "Schedule",
-            html! { @if let Some(job) = &it.job { (job.schedule) } },
-        ),
-        (
-            "Autoscaling",
-            html! { @if let Some(it) = &service.scaling { (it.reason) } },
-        ),
-        (
-            "Last update",
-            html! { @if let Some(it) = ended { (it.message) } },
-        ),
+        ("Schedule", html! { @if let Some(job) = &it.job { (job.schedule) } }),
+        ("Autoscaling", html! { @if let Some(it) = &service.scaling { (it.reason) } }),
+        ("Last update", html! { @if let Some(it) = ended { (it.message) } }),
     ]);
     html! {
         header {
@@ -172,18 +157,9 @@ pub(super) fn node(view: &View<'_>, it: &NodeView) -> Markup {
     let button = |verb| button(view.swarm, verb, &node.id.to_string(), None);
     let details = facts(&[
         ("Role", html! { (states::role(it)) }),
-        (
-            "Address",
-            html! { @if let Some(address) = node.status.addr { (address) } },
-        ),
-        (
-            "CPUs",
-            html! { (types::cpus::decimal(machine.resources.nano_cpus)) },
-        ),
-        (
-            "Memory",
-            html! { (human::memory(machine.resources.memory_bytes)) },
-        ),
+        ("Address", html! { @if let Some(address) = node.status.addr { (address) } }),
+        ("CPUs", html! { (types::cpus::decimal(machine.resources.nano_cpus)) }),
+        ("Memory", html! { (human::memory(machine.resources.memory_bytes)) }),
         ("Version", html! { (machine.engine_version) }),
         ("ID", html! { (node.id) }),
         ("Labels", labels(&node.spec.labels)),

@@ -18,11 +18,7 @@ fn selected<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceView> {
     view.services().into_iter().filter(|it| {
         let spec = &it.service.spec;
         view.shows(
-            &[
-                &spec.name,
-                &it.service.id.to_string(),
-                &spec.task.container.image.to_string(),
-            ],
+            &[&spec.name, &it.service.id.to_string(), &spec.task.container.image.to_string()],
             &spec.labels,
         )
     })
@@ -35,23 +31,19 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
             stacks.entry(name).or_default().push(service);
         }
     }
-    table(
-        &["Name", "Tasks", "Services", "Changed"],
-        stacks,
-        |(name, all)| {
-            let lasting = || all.iter().filter(|it| it.job.is_none());
-            let tasks = states::replicas(
-                lasting().map(|it| it.running.min(it.desired)).sum(),
-                lasting().map(|it| it.desired).sum(),
-            );
-            html! { tr {
-                td { (link("stacks", name)) }
-                td { (tasks) " " (all.iter().find_map(|it| states::update(it)).unwrap_or_default()) }
-                td.wide.list { @for service in &all { (link("services", service.name())) } }
-                td { (ago(view.now, all.iter().map(|it| it.service.meta.updated_at).max().unwrap_or_default())) }
-            } }
-        },
-    )
+    table(&["Name", "Tasks", "Services", "Changed"], stacks, |(name, all)| {
+        let lasting = || all.iter().filter(|it| it.job.is_none());
+        let tasks = states::replicas(
+            lasting().map(|it| it.running.min(it.desired)).sum(),
+            lasting().map(|it| it.desired).sum(),
+        );
+        html! { tr {
+            td { (link("stacks", name)) }
+            td { (tasks) " " (all.iter().find_map(|it| states::update(it)).unwrap_or_default()) }
+            td.wide.list { @for service in &all { (link("services", service.name())) } }
+            td { (ago(view.now, all.iter().map(|it| it.service.meta.updated_at).max().unwrap_or_default())) }
+        } }
+    })
 }
 
 /// Its routes and published ports.
@@ -90,28 +82,18 @@ pub(super) fn services(view: &View<'_>) -> Option<Markup> {
 
 pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
     let jobs = selected(view).filter_map(|it| Some((it, it.job.as_ref()?)));
-    table(
-        &["Name", "Status", "Schedule", "Last run", "Next run", ""],
-        jobs,
-        |(it, job)| {
-            let last = it
-                .service
-                .job_status
-                .filter(|_| !it.service.awaits_first_run());
-            let next = job
-                .runs
-                .next_run
-                .map(|at| human::duration(Timestamp(at).since(view.now)));
-            html! { tr #(it.service.id) {
-                td { (link("services", it.name())) }
-                td { (states::service(it)) }
-                td { code { (job.schedule) } }
-                td { @if let Some(last) = last { (ago(view.now, last.last_execution)) } }
-                td { @if let Some(next) = next { "in " (next.to_lowercase()) } }
-                td.end { (button(view.swarm, Verb::RunJob, it.name(), None)) }
-            } }
-        },
-    )
+    table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(it, job)| {
+        let last = it.service.job_status.filter(|_| !it.service.awaits_first_run());
+        let next = job.runs.next_run.map(|at| human::duration(Timestamp(at).since(view.now)));
+        html! { tr #(it.service.id) {
+            td { (link("services", it.name())) }
+            td { (states::service(it)) }
+            td { code { (job.schedule) } }
+            td { @if let Some(last) = last { (ago(view.now, last.last_execution)) } }
+            td { @if let Some(next) = next { "in " (next.to_lowercase()) } }
+            td.end { (button(view.swarm, Verb::RunJob, it.name(), None)) }
+        } }
+    })
 }
 
 pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
@@ -125,24 +107,20 @@ pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
             &states::task(swarm, it).1,
         ])
     });
-    table(
-        &["Name", "State", "Node", "Image", "Since", ""],
-        tasks,
-        |task| {
-            let (tone, state) = states::task(swarm, task);
-            html! { tr #(task.id) {
-                td {
-                    a href={ "services/" (task.service_name) } title=(task.id) { (states::task_name(task)) }
-                    @if states::is_candidate(swarm, task) { " " span.label { "candidate" } }
-                }
-                td.wide { (badge(tone, &state)) p.error { (task.status.err) } }
-                td { (node_link(swarm.node_of(task))) }
-                td { (image(&task.spec.container.image.to_string())) }
-                td { (ago(view.now, task.status.timestamp)) }
-                td.end { @if swarm.runs(task) { (shell(swarm, &task.id.to_string())) } }
-            } }
-        },
-    )
+    table(&["Name", "State", "Node", "Image", "Since", ""], tasks, |task| {
+        let (tone, state) = states::task(swarm, task);
+        html! { tr #(task.id) {
+            td {
+                a href={ "services/" (task.service_name) } title=(task.id) { (states::task_name(task)) }
+                @if states::is_candidate(swarm, task) { " " span.label { "candidate" } }
+            }
+            td.wide { (badge(tone, &state)) p.error { (task.status.err) } }
+            td { (node_link(swarm.node_of(task))) }
+            td { (image(&task.spec.container.image.to_string())) }
+            td { (ago(view.now, task.status.timestamp)) }
+            td.end { @if swarm.runs(task) { (shell(swarm, &task.id.to_string())) } }
+        } }
+    })
 }
 
 pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
@@ -150,26 +128,16 @@ pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
     for task in view.swarm.tasks.iter().filter(|it| view.swarm.runs(it)) {
         *counts.entry(task.node_id).or_default() += 1;
     }
-    let nodes = view.swarm.nodes_by_name().into_iter().map(|it| {
-        (
-            it,
-            it.node
-                .status
-                .addr
-                .map(|it| it.to_string())
-                .unwrap_or_default(),
-        )
-    });
+    let nodes = view
+        .swarm
+        .nodes_by_name()
+        .into_iter()
+        .map(|it| (it, it.node.status.addr.map(|it| it.to_string()).unwrap_or_default()));
     let nodes = nodes.filter(|(it, address)| {
-        view.shows(
-            &[&it.node.hostname(), &it.node.id.to_string(), address],
-            &it.node.spec.labels,
-        )
+        view.shows(&[&it.node.hostname(), &it.node.id.to_string(), address], &it.node.spec.labels)
     });
     table(
-        &[
-            "Name", "State", "Role", "Tasks", "Address", "Version", "Labels",
-        ],
+        &["Name", "State", "Role", "Tasks", "Address", "Version", "Labels"],
         nodes,
         |(it, address)| {
             html! { tr #(it.node.id) {
@@ -186,35 +154,26 @@ pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
 }
 
 pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
-    let routes = view.swarm.routes.iter().filter(|it| {
-        view.shows(
-            &[&it.status.route.name(), &it.status.service],
-            &Labels::new(),
-        )
-    });
-    let table = table(
-        &["Route", "Service", "Tasks", "Certificate"],
-        routes,
-        |it| {
-            let status = &it.status;
-            let tone = match (
-                status.not_after > view.now,
-                status.certificate_problem.is_empty(),
-            ) {
-                _ if status.route.tls == Tls::Off => Tone::Quiet,
-                (true, true) if status.late_at() > view.now => Tone::Good,
-                (true, _) => Tone::Warning,
-                (false, true) if !status.not_after.is_set() => Tone::Busy,
-                (false, _) => Tone::Bad,
-            };
-            html! { tr {
-                td { b { (status.route.name()) } }
-                td { (link("services", &status.service)) ":" (status.route.port) }
-                td { (states::replicas(status.running_tasks, status.desired_tasks)) }
-                td.wide { (badge(tone, &it.certificate)) }
-            } }
-        },
-    )?;
+    let routes =
+        view.swarm.routes.iter().filter(|it| {
+            view.shows(&[&it.status.route.name(), &it.status.service], &Labels::new())
+        });
+    let table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |it| {
+        let status = &it.status;
+        let tone = match (status.not_after > view.now, status.certificate_problem.is_empty()) {
+            _ if status.route.tls == Tls::Off => Tone::Quiet,
+            (true, true) if status.late_at() > view.now => Tone::Good,
+            (true, _) => Tone::Warning,
+            (false, true) if !status.not_after.is_set() => Tone::Busy,
+            (false, _) => Tone::Bad,
+        };
+        html! { tr {
+            td { b { (status.route.name()) } }
+            td { (link("services", &status.service)) ":" (status.route.port) }
+            td { (states::replicas(status.running_tasks, status.desired_tasks)) }
+            td.wide { (badge(tone, &it.certificate)) }
+        } }
+    })?;
     Some(html! { (table) p.note { "Addresses for DNS: " (view.swarm.proxies) } })
 }
 
@@ -252,37 +211,27 @@ fn contents<Id: Copy + ToString + Into<ContentId>>(
     all: &[Content<Id>],
     verb: Verb,
 ) -> Option<Markup> {
-    let contents = all
-        .iter()
-        .filter(|it| view.shows(&[&it.spec.name, &it.id.to_string()], &it.spec.labels));
-    table(
-        &["Name", "Version", "Used by", "Changed", ""],
-        contents,
-        |content| {
-            let users = view.swarm.services.iter().filter(|it| {
-                it.service
-                    .spec
-                    .task
-                    .container
-                    .contents()
-                    .any(|it| it.id == content.id.into())
-            });
-            let tls = Tls::Secret(content.spec.name.to_lowercase());
-            let routes = view
-                .swarm
-                .routes
-                .iter()
-                .filter(|it| verb == Verb::UpdateSecret && it.status.route.tls == tls);
-            html! { tr #(content.id.to_string()) {
-                td { b { (content.spec.name) } }
-                td { @if let Some(driver) = &content.spec.driver { (driver.name) } @else { (content.newest()) } }
-                td.wide.list {
-                    @for user in users { (link("services", user.name())) }
-                    @for route in routes { a href="routes" { (route.status.route.name()) } }
-                }
-                td { (ago(view.now, content.meta.updated_at)) }
-                td.end { @if content.spec.driver.is_none() { (button(view.swarm, verb, &content.spec.name, None)) } }
-            } }
-        },
-    )
+    let contents =
+        all.iter().filter(|it| view.shows(&[&it.spec.name, &it.id.to_string()], &it.spec.labels));
+    table(&["Name", "Version", "Used by", "Changed", ""], contents, |content| {
+        let users = view.swarm.services.iter().filter(|it| {
+            it.service.spec.task.container.contents().any(|it| it.id == content.id.into())
+        });
+        let tls = Tls::Secret(content.spec.name.to_lowercase());
+        let routes = view
+            .swarm
+            .routes
+            .iter()
+            .filter(|it| verb == Verb::UpdateSecret && it.status.route.tls == tls);
+        html! { tr #(content.id.to_string()) {
+            td { b { (content.spec.name) } }
+            td { @if let Some(driver) = &content.spec.driver { (driver.name) } @else { (content.newest()) } }
+            td.wide.list {
+                @for user in users { (link("services", user.name())) }
+                @for route in routes { a href="routes" { (route.status.route.name()) } }
+            }
+            td { (ago(view.now, content.meta.updated_at)) }
+            td.end { @if content.spec.driver.is_none() { (button(view.swarm, verb, &content.spec.name, None)) } }
+        } }
+    })
 }

@@ -29,9 +29,8 @@ fn state(container: &Container) -> Markup {
 
 fn ports(container: &Container) -> String {
     let published = container.ports.iter().filter(|it| it.published_port > 0);
-    let ports: BTreeSet<_> = published
-        .map(|it| format!("{} → {}", it.published_port, it.target_port))
-        .collect();
+    let ports: BTreeSet<_> =
+        published.map(|it| format!("{} → {}", it.published_port, it.target_port)).collect();
     Vec::from_iter(ports).join(", ")
 }
 
@@ -108,37 +107,23 @@ pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
         });
     }
     let mut mounts = HashMap::<_, Vec<_>>::new();
-    for task in view
-        .swarm
-        .tasks
-        .iter()
-        .filter(|it| !it.status.state.is_terminal())
-    {
-        mounts.entry(task.node_id).or_default().extend(
-            task.spec
-                .container
-                .mounts
-                .iter()
-                .map(|it| (&it.source, &task.service_name)),
-        );
+    for task in view.swarm.tasks.iter().filter(|it| !it.status.state.is_terminal()) {
+        mounts
+            .entry(task.node_id)
+            .or_default()
+            .extend(task.spec.container.mounts.iter().map(|it| (&it.source, &task.service_name)));
     }
     let nodes = view.swarm.nodes_by_name().into_iter();
     let volumes = nodes.flat_map(|node| {
-        node.node
-            .description
-            .iter()
-            .flat_map(|it| &it.volumes)
-            .map(move |it| (node, it))
+        node.node.description.iter().flat_map(|it| &it.volumes).map(move |it| (node, it))
     });
     table(
         &["Name", "Node", "Data", "Services"],
         volumes.filter(|(_, it)| view.feeds.matches([&*it.name])),
         |(node, volume)| {
             let mounts = mounts.get(&Some(node.node.id)).into_iter().flatten();
-            let users: BTreeSet<_> = mounts
-                .filter(|it| can_name(it.0, &volume.name))
-                .map(|it| it.1)
-                .collect();
+            let users: BTreeSet<_> =
+                mounts.filter(|it| can_name(it.0, &volume.name)).map(|it| it.1).collect();
             html! { tr {
                 td { b { (volume.name) } }
                 td { (node_link(Some(node))) @if !node.is_ready() { " " (states::node(node)) } }

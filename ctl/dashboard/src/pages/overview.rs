@@ -38,11 +38,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         };
     }
     let mut tasks = HashMap::<_, Vec<_>>::new();
-    for task in swarm
-        .tasks
-        .iter()
-        .filter(|it| !it.status.state.is_terminal())
-    {
+    for task in swarm.tasks.iter().filter(|it| !it.status.state.is_terminal()) {
         tasks.entry(task.node_id).or_default().push(task);
     }
     let mut nodes = swarm.nodes_by_name();
@@ -75,10 +71,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
 }
 
 fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Finding)> {
-    view.swarm
-        .findings
-        .iter()
-        .chain(view.examination.into_iter().flat_map(|it| &it.1).flatten())
+    view.swarm.findings.iter().chain(view.examination.into_iter().flat_map(|it| &it.1).flatten())
 }
 
 /// The problems of the objects with the selected names, errors first.
@@ -108,24 +101,14 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
 
 /// Commands for objects of the swarm get the context. Others can be meant for another machine.
 fn remedy(view: &View<'_>, finding: &Finding) -> String {
-    let objects = [
-        "service", "node", "stack", "job", "route", "secret", "config",
-    ];
+    let objects = ["service", "node", "stack", "job", "route", "secret", "config"];
     objects.iter().fold(finding.remedy.clone(), |text, object| {
-        text.replace(
-            &format!("`swarmctl {object} "),
-            &format!("`{} {object} ", view.swarm.program),
-        )
+        text.replace(&format!("`swarmctl {object} "), &format!("`{} {object} ", view.swarm.program))
     })
 }
 
 fn subject(view: &View<'_>, name: &str) -> Markup {
-    match view
-        .swarm
-        .nodes
-        .values()
-        .find(|it| it.node.hostname() == name)
-    {
+    match view.swarm.nodes.values().find(|it| it.node.hostname() == name) {
         None if view.swarm.service(name).is_some() => link("services", name),
         None => html! { b { (name) } },
         node => node_link(node),
@@ -153,12 +136,7 @@ fn verdict(view: &View<'_>) -> Markup {
 }
 
 fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
-    let size = node
-        .node
-        .description
-        .as_ref()
-        .map(|it| it.resources.clone())
-        .unwrap_or_default();
+    let size = node.node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
     let reserved = || tasks.iter().map(|it| &it.spec.resources.reservations);
     let (kind, load) = match view.is_large() {
         true => (
@@ -168,24 +146,14 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
                 reserved().map(|it| it.memory_bytes as f64).sum(),
             ]),
         ),
-        false => (
-            "",
-            view.feeds
-                .meter
-                .of_node(node.node.id)
-                .map(|it| [it.cpus * 1e9, it.bytes]),
-        ),
+        false => ("", view.feeds.meter.of_node(node.node.id).map(|it| [it.cpus * 1e9, it.bytes])),
     };
     let load = load.filter(|_| node.is_ready());
     let [cpu, bytes] = load.unwrap_or_default();
     let cpu = 100.0 * cpu.abs() / size.nano_cpus.max(1) as f64;
     let meters = [
         ("CPU", cpu, format!("{cpu:.0} %")),
-        (
-            "Memory",
-            100.0 * bytes / size.memory_bytes.max(1) as f64,
-            human::memory(bytes as u64),
-        ),
+        ("Memory", 100.0 * bytes / size.memory_bytes.max(1) as f64, human::memory(bytes as u64)),
     ];
     html! {
         article.card.down[!node.is_ready()] #(node.node.id) {

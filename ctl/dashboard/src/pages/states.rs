@@ -26,11 +26,7 @@ pub(super) fn task(swarm: &Snapshot, task: &Task) -> (Tone, String) {
 
 /// Without the ID of the node, which names a task of a global service.
 pub(super) fn task_name(task: &Task) -> String {
-    if task.slot == 0 {
-        task.service_name.clone()
-    } else {
-        task.name()
-    }
+    if task.slot == 0 { task.service_name.clone() } else { task.name() }
 }
 
 pub(super) fn is_candidate(swarm: &Snapshot, task: &Task) -> bool {
@@ -53,11 +49,7 @@ pub(super) fn node(view: &NodeView) -> Markup {
 }
 
 pub(super) fn role(view: &NodeView) -> String {
-    if view.is_leader {
-        "leader".to_owned()
-    } else {
-        view.node.role.to_string()
-    }
+    if view.is_leader { "leader".to_owned() } else { view.node.role.to_string() }
 }
 
 pub(super) fn replicas(running: u64, desired: u64) -> Markup {
@@ -86,12 +78,8 @@ pub(super) fn update(view: &ServiceView) -> Option<Markup> {
         UpdateState::Completed | UpdateState::RollbackCompleted => return None,
         UpdateState::Paused | UpdateState::RollbackPaused => badge(Tone::Bad, "update paused"),
         UpdateState::RollbackStarted => badge(Tone::Busy, "rolling back"),
-        UpdateState::Updating => badge(
-            Tone::Busy,
-            view.service
-                .trial_position()
-                .as_deref()
-                .unwrap_or("updating"),
-        ),
+        UpdateState::Updating => {
+            badge(Tone::Busy, view.service.trial_position().as_deref().unwrap_or("updating"))
+        }
     })
 }

@@ -42,41 +42,27 @@ fn without_colors(line: &str) -> String {
     // Afterwards, each escape character starts a color.
     let line = types::escape::colored_line(line);
     let mut parts = line.split('\x1b');
-    parts
-        .next()
-        .into_iter()
-        .chain(parts.filter_map(|it| Some(it.split_once('m')?.1)))
-        .collect()
+    parts.next().into_iter().chain(parts.filter_map(|it| Some(it.split_once('m')?.1))).collect()
 }
 
 pub(super) fn events(view: &View<'_>) -> Option<Markup> {
     let is_audit = view.feeds.events.front()?.kind == EventKind::Audit;
-    let columns = [
-        "Time",
-        if is_audit { "User" } else { "Type" },
-        "Action",
-        "Object",
-        "Details",
-    ];
-    table(
-        &columns,
-        view.feeds.events.iter().take(EVENTS_MAX),
-        |event| {
-            let is_detail =
-                |key: &str| !matches!(key, "name" | "user") && !key.starts_with("com.docker.");
-            html! { tr #(event.index) {
-                td { (clock(event.time)) }
-                td { @if is_audit { (event.attribute("user")) } @else { (event.kind) } }
-                td { b.clipped { (event.action) } }
-                td { span.clipped title=(event.id) { (short(event.attributes.get("name").unwrap_or(&event.id))) } }
-                td.wide.list {
-                    @for (key, value) in event.attributes.iter().filter(|it| is_detail(it.0)) {
-                        span { span.note { (key) " " } (short(value)) }
-                    }
+    let columns = ["Time", if is_audit { "User" } else { "Type" }, "Action", "Object", "Details"];
+    table(&columns, view.feeds.events.iter().take(EVENTS_MAX), |event| {
+        let is_detail =
+            |key: &str| !matches!(key, "name" | "user") && !key.starts_with("com.docker.");
+        html! { tr #(event.index) {
+            td { (clock(event.time)) }
+            td { @if is_audit { (event.attribute("user")) } @else { (event.kind) } }
+            td { b.clipped { (event.action) } }
+            td { span.clipped title=(event.id) { (short(event.attributes.get("name").unwrap_or(&event.id))) } }
+            td.wide.list {
+                @for (key, value) in event.attributes.iter().filter(|it| is_detail(it.0)) {
+                    span { span.note { (key) " " } (short(value)) }
                 }
-            } }
-        },
-    )
+            }
+        } }
+    })
 }
 
 /// Drops the digest of an image, and most of the ID of a container.
@@ -91,9 +77,6 @@ fn short(value: &str) -> &str {
 mod tests {
     #[test]
     fn colors_are_dropped_and_other_sequences_shown() {
-        assert_eq!(
-            super::without_colors("m\x1b[31mred\x1b[0m\x1b[2J\r"),
-            r"mred\u001b[2J"
-        );
+        assert_eq!(super::without_colors("m\x1b[31mred\x1b[0m\x1b[2J\r"), r"mred\u001b[2J");
     }
 }

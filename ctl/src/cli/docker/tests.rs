@@ -101,9 +101,7 @@ fn every_name_of_a_docker_command_selects_the_same_command() {
     };
     let is_missing = |name: &&str| {
         let name = format!("{name} ").replace("builder ", "buildx ");
-        MISSING
-            .iter()
-            .any(|start| name.starts_with(&format!("{start} ")))
+        MISSING.iter().any(|start| name.starts_with(&format!("{start} ")))
     };
     for (names, _) in recorded() {
         let first = description(names[0]);
@@ -139,19 +137,13 @@ fn command_lines_are_translated() {
         ("ps -a", "ps -a"),
         ("update -m 1g web", "container update -m 1g web"),
         ("service update web", "service update web"),
-        (
-            "system prune -a --volumes",
-            "system prune --keep-named-volumes -a --volumes",
-        ),
+        ("system prune -a --volumes", "system prune --keep-named-volumes -a --volumes"),
         ("network create web", "network create --prefer-local web"),
         ("version -f json", "version --docker -f json"),
         ("-D -l warn --config /c ps", "ps"),
         ("-H ssh://m1 ps", "--host=ssh://m1 ps"),
         ("-c lab ps", "--context=lab ps"),
-        (
-            "run -v /a:/b -h x -c 2 web -- --help",
-            "run -v /a:/b -h x -c 2 web -- --help",
-        ),
+        ("run -v /a:/b -h x -c 2 web -- --help", "run -v /a:/b -h x -c 2 web -- --help"),
         ("", "--help"),
         ("--help", "--help"),
         ("help", "--help"),

@@ -40,20 +40,14 @@ pub(super) struct Content {
 /// Reads and decrypts a backup. [`check`] and the daemon check the state.
 pub(super) fn read(path: &Path, key: &[u8]) -> Result<Content, Error> {
     let opened = seal::backup::open(BufReader::new(open(path)?), key);
-    let Opened {
-        content, images, ..
-    } = opened.map_err(|error| unusable(path, &error))?;
+    let Opened { content, images, .. } = opened.map_err(|error| unusable(path, &error))?;
     let mut state = &**content;
     let header = BackupHeader::decode_length_delimited(&mut state).map_err(|_| invalid(path))?;
     if state.len() as u64 != header.size_bytes {
         return Err(invalid(path));
     }
     let state = Zeroizing::new(state.to_vec());
-    Ok(Content {
-        header,
-        state,
-        images,
-    })
+    Ok(Content { header, state, images })
 }
 
 pub(super) fn incomplete() -> Error {
@@ -109,10 +103,7 @@ pub(super) fn other_cluster(path: &Path, found: &str, own: &str) -> Error {
 }
 
 fn open(path: &Path) -> Result<File, Error> {
-    File::open(path).map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })
+    File::open(path).map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
 pub(super) fn unusable(path: &Path, error: &seal::backup::Error) -> Error {
@@ -130,10 +121,7 @@ pub(super) fn with_time(path: &Path, now: Timestamp) -> PathBuf {
 fn name_parts(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.map(|part| part.to_string_lossy().into_owned());
     let extension = text(path.extension()).map(|it| format!(".{it}"));
-    (
-        text(path.file_stem()).unwrap_or_default(),
-        extension.unwrap_or_default(),
-    )
+    (text(path.file_stem()).unwrap_or_default(), extension.unwrap_or_default())
 }
 
 /// Deletes all but the latest `keep` backups of a series. Other files and those of other clusters
@@ -155,24 +143,18 @@ pub(super) fn delete_old(
     let entries = std::fs::read_dir(directory).map_err(failed(directory))?;
     let (stem, extension) = name_parts(series);
     let is_member = |name: &str| {
-        let time = name
-            .strip_prefix(&*stem)
-            .and_then(|rest| rest.strip_prefix('-'));
+        let time = name.strip_prefix(&*stem).and_then(|rest| rest.strip_prefix('-'));
         let time = time.and_then(|rest| rest.strip_suffix(&*extension));
         time.is_some_and(is_time)
     };
     let names = entries.flatten().map(|entry| entry.file_name());
-    let mut names: Vec<String> = names
-        .filter_map(|name| name.into_string().ok())
-        .filter(|name| is_member(name))
-        .collect();
+    let mut names: Vec<String> =
+        names.filter_map(|name| name.into_string().ok()).filter(|name| is_member(name)).collect();
     let is_written = |name: &String| written.file_name() == Some(OsStr::new(name));
     names.sort_unstable_by(|a, b| (is_written(b), b).cmp(&(is_written(a), a)));
     let paths = names.into_iter().map(|name| directory.join(name));
     let is_own = |path: &PathBuf| {
-        let header = open(path)
-            .ok()
-            .and_then(|mut it| Header::read(&mut it).ok());
+        let header = open(path).ok().and_then(|mut it| Header::read(&mut it).ok());
         header.is_some_and(|it| it.cluster_id == cluster_id)
     };
     for path in paths.filter(is_own).skip(keep as usize) {
@@ -185,13 +167,10 @@ pub(super) fn delete_old(
 fn is_time(text: &str) -> bool {
     let pattern = "0000-00-00T00-00-00";
     text.len() == TIME_LEN
-        && text
-            .chars()
-            .zip(pattern.chars())
-            .all(|(found, expected)| match expected {
-                '0' => found.is_ascii_digit(),
-                other => found == other,
-            })
+        && text.chars().zip(pattern.chars()).all(|(found, expected)| match expected {
+            '0' => found.is_ascii_digit(),
+            other => found == other,
+        })
 }
 
 #[cfg(test)]
@@ -214,17 +193,11 @@ mod tests {
     #[test]
     fn state_of_a_newer_version_is_reported() {
         let check_level = |feature_level| {
-            let cluster = proto::objects::Cluster {
-                feature_level,
-                ..proto::objects::Cluster::default()
-            };
-            let object = Object {
-                object: Some(object::Object::Cluster(Box::new(cluster))),
-            };
-            let snapshot = Snapshot {
-                objects: vec![object.encode_to_vec()],
-                ..Snapshot::default()
-            };
+            let cluster =
+                proto::objects::Cluster { feature_level, ..proto::objects::Cluster::default() };
+            let object = Object { object: Some(object::Object::Cluster(Box::new(cluster))) };
+            let snapshot =
+                Snapshot { objects: vec![object.encode_to_vec()], ..Snapshot::default() };
             check(Path::new("b"), &snapshot.encode_to_vec())
         };
         check_level(FEATURE_LEVEL).unwrap();

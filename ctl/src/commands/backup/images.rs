@@ -26,10 +26,7 @@ pub(super) async fn write(
     mut parts: Streaming<BackupResponse>,
 ) -> Result<u64, Error> {
     let unusable = |error: seal::backup::Error| file::unusable(path, &error);
-    let unwritten = |source: std::io::Error| Error::File {
-        path: path.to_owned(),
-        source,
-    };
+    let unwritten = |source: std::io::Error| Error::File { path: path.to_owned(), source };
     let started = seal::backup::encrypt_before_images(content, cluster_id, key);
     let (start, mut encryptor) = started.map_err(unusable)?;
     let mut new = files::Replacement::new(path).map_err(unwritten)?;
@@ -57,10 +54,7 @@ pub(super) async fn load(
 ) -> Result<(), Error> {
     let (sender, receiver) = mpsc::channel(QUEUE_MAX);
     let sending = async move {
-        while let Some(chunk) = images
-            .next_chunk()
-            .map_err(|error| file::unusable(path, &error))?
-        {
+        while let Some(chunk) = images.next_chunk().map_err(|error| file::unusable(path, &error))? {
             // The request has failed, and reports the reason.
             if sender.send(LoadRequest { chunk }).await.is_err() {
                 break;

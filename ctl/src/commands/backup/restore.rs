@@ -38,11 +38,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "IP|INTERFACE")]
     data_path_addr: Option<String>,
     /// Listen address for cluster traffic
-    #[arg(
-        long,
-        value_name = "IP|INTERFACE[:PORT]",
-        default_value = "0.0.0.0:2377"
-    )]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]", default_value = "0.0.0.0:2377")]
     listen_addr: String,
     /// Do not load the images of the backup
     #[arg(long)]
@@ -62,11 +58,7 @@ impl Restore {
             )));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
-        let file::Content {
-            mut header,
-            state,
-            images: archive,
-        } = file::read(&self.file, &key)?;
+        let file::Content { mut header, state, images: archive } = file::read(&self.file, &key)?;
         // Images come first: tasks need them at once, and a failure leaves the command repeatable.
         if let Some(archive) = archive.filter(|_| !self.no_images) {
             Box::pin(images::load(&connection, &self.file, archive)).await?;

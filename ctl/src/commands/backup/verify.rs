@@ -31,16 +31,10 @@ pub(super) struct Verify {
 impl Verify {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
-        let file::Content {
-            header,
-            state,
-            images: archive,
-        } = file::read(&self.file, &key)?;
+        let file::Content { header, state, images: archive } = file::read(&self.file, &key)?;
         file::check(&self.file, &state)?;
         if let Some(archive) = archive {
-            archive
-                .verify()
-                .map_err(|error| file::unusable(&self.file, &error))?;
+            archive.verify().map_err(|error| file::unusable(&self.file, &error))?;
         }
         if let Some(own) = own_cluster(host).await
             && own != header.cluster_id

@@ -39,10 +39,7 @@ impl FromStr for Agent {
             return Err("it needs an ID, such as default".to_owned());
         }
         let paths = paths.split(',').filter(|path| !path.is_empty());
-        Ok(Self {
-            id: id.to_owned(),
-            paths: paths.map(PathBuf::from).collect(),
-        })
+        Ok(Self { id: id.to_owned(), paths: paths.map(PathBuf::from).collect() })
     }
 }
 
@@ -61,10 +58,8 @@ impl Agents {
         requests: mpsc::Sender<BuildRequest>,
     ) -> Result<Self, Error> {
         let (mut sockets, mut own) = (BTreeMap::new(), Vec::new());
-        let is_socket = |path: &Path| {
-            path.metadata()
-                .is_ok_and(|found| found.file_type().is_socket())
-        };
+        let is_socket =
+            |path: &Path| path.metadata().is_ok_and(|found| found.file_type().is_socket());
         for Agent { id, paths } in agents {
             let failed = |problem: &str| Error::Usage(format!("--ssh {id}: {problem}"));
             let socket = match &paths[..] {
@@ -77,9 +72,7 @@ impl Agents {
                 }
                 [socket] if is_socket(socket) => socket.clone(),
                 keys => {
-                    let agent = OwnAgent::start(keys)
-                        .await
-                        .map_err(|problem| failed(&problem))?;
+                    let agent = OwnAgent::start(keys).await.map_err(|problem| failed(&problem))?;
                     let socket = agent.socket();
                     own.push(agent);
                     socket
@@ -98,11 +91,7 @@ impl Agents {
 
     /// Handles a message of the node.
     pub(super) fn receive(&mut self, message: AgentData) {
-        let AgentData {
-            connection,
-            opens,
-            data,
-        } = message;
+        let AgentData { connection, opens, data } = message;
         while self.connections.try_join_next().is_some() {}
         if let Some(socket) = self.sockets.get(&opens) {
             let (sender, questions) = mpsc::channel(UNREAD_MAX);
@@ -111,14 +100,7 @@ impl Agents {
             self.connections.spawn(async move {
                 let answer = |data| {
                     let opens = String::new();
-                    send(
-                        &requests,
-                        Request::Agent(AgentData {
-                            connection,
-                            opens,
-                            data,
-                        }),
-                    )
+                    send(&requests, Request::Agent(AgentData { connection, opens, data }))
                 };
                 // The program reports that its agent has failed.
                 drop(forward(&socket, questions, &answer).await);
@@ -166,35 +148,18 @@ impl OwnAgent {
         let directory = std::env::temp_dir().join(name);
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
         created.map_err(|error| format!("{}: {error}", directory.display()))?;
-        let mut own = Self {
-            directory,
-            process: None,
-        };
+        let mut own = Self { directory, process: None };
         let missing = |error| format!("keys need ssh-agent and ssh-add of OpenSSH: {error}");
         // With a command, the agent ends after it, which ends with its input: also if this process is killed.
         let mut agent = Command::new("ssh-agent");
-        agent
-            .arg("-a")
-            .arg(own.socket())
-            .args(["sh", "-c", "echo; exec cat"]);
+        agent.arg("-a").arg(own.socket()).args(["sh", "-c", "echo; exec cat"]);
         let started = agent.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         if let Some(output) = own.process.insert(started.map_err(missing)?).stdout.take() {
-            BufReader::new(output)
-                .read_line(&mut String::new())
-                .await
-                .map_err(missing)?;
+            BufReader::new(output).read_line(&mut String::new()).await.map_err(missing)?;
         }
         let mut add = Command::new("ssh-add");
-        add.args(["-q", "--"])
-            .args(keys)
-            .env("SSH_AUTH_SOCK", own.socket());
-        if add
-            .stdin(Stdio::null())
-            .status()
-            .await
-            .map_err(missing)?
-            .success()
-        {
+        add.args(["-q", "--"]).args(keys).env("SSH_AUTH_SOCK", own.socket());
+        if add.stdin(Stdio::null()).status().await.map_err(missing)?.success() {
             Ok(own)
         } else {
             Err("ssh-add has not accepted the keys".to_owned())

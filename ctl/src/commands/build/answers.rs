@@ -105,11 +105,7 @@ impl Answers {
     /// Passes the result of a step on from the first node that has it.
     async fn find_step(&mut self, key: String) -> Result<(), String> {
         let content = |data, is_last| {
-            let parts = vec![wire::Part {
-                file: 0,
-                data,
-                is_last,
-            }];
+            let parts = vec![wire::Part { file: 0, data, is_last }];
             Request::Content(wire::Content { parts })
         };
         for at in 0..self.nodes.len() {
@@ -125,10 +121,7 @@ impl Answers {
                 Ok::<_, tonic::Status>(())
             };
             if let Err(status) = copying.await {
-                output::note(format_args!(
-                    "warning: cache of node {name}: {}",
-                    status.message()
-                ));
+                output::note(format_args!("warning: cache of node {name}: {}", status.message()));
                 self.nodes.remove(at);
                 return Err(status.message().to_owned());
             }
@@ -180,16 +173,9 @@ impl Answers {
     }
 
     async fn read(&self, read: wire::ReadFiles) -> Result<(), String> {
-        let mut parts = Parts {
-            requests: self.requests.clone(),
-            parts: Vec::new(),
-            bytes: 0,
-        };
+        let mut parts = Parts { requests: self.requests.clone(), parts: Vec::new(), bytes: 0 };
         let archive = self.archives.get(&read.context).cloned();
-        let directory = self
-            .directories
-            .get(&read.context)
-            .map(|(path, _)| path.clone());
+        let directory = self.directories.get(&read.context).map(|(path, _)| path.clone());
         let listed = directory.zip(self.listed.get(&read.context).cloned());
         let sending = move || {
             if let Some(archive) = archive {
@@ -198,13 +184,8 @@ impl Answers {
             } else {
                 let (directory, listed) = listed.ok_or("unknown context")?;
                 for number in read.files {
-                    let path = directory.join(
-                        &listed
-                            .files
-                            .get(number as usize)
-                            .ok_or("unknown file")?
-                            .path,
-                    );
+                    let path = directory
+                        .join(&listed.files.get(number as usize).ok_or("unknown file")?.path);
                     let added = open(&path).and_then(|file| parts.add(number, file));
                     added.map_err(|error| format!("{}: {error}", path.display()))?;
                 }
@@ -247,18 +228,10 @@ impl Parts {
             let wanted = CONTENT_BYTES_MAX - self.bytes;
             let mut data = Vec::with_capacity(wanted);
             // A full part can be followed by an empty one.
-            let is_last = content
-                .by_ref()
-                .take(wanted as u64)
-                .read_to_end(&mut data)?
-                < wanted;
+            let is_last = content.by_ref().take(wanted as u64).read_to_end(&mut data)? < wanted;
             data.shrink_to_fit();
             self.bytes += data.len();
-            self.parts.push(wire::Part {
-                file,
-                data,
-                is_last,
-            });
+            self.parts.push(wire::Part { file, data, is_last });
             if self.bytes >= CONTENT_BYTES_MAX || self.parts.len() >= LISTED_FILES_MAX {
                 self.flush()?;
             }

@@ -36,13 +36,9 @@ impl FromStr for CacheSource {
         let fields = fields(text, &["type", "ref", "src", "name"])?;
         match required(&fields, "type")? {
             "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
-            "local" => Ok(Self::Archive(
-                Path::new(required(&fields, "src")?).join(ARCHIVE),
-            )),
+            "local" => Ok(Self::Archive(Path::new(required(&fields, "src")?).join(ARCHIVE))),
             "node" => Ok(Self::Node(required(&fields, "name")?.to_owned())),
-            other => Err(format!(
-                "type {other:?} is not supported: use registry, local or node"
-            )),
+            other => Err(format!("type {other:?} is not supported: use registry, local or node")),
         }
     }
 }
@@ -69,12 +65,8 @@ impl FromStr for CacheTarget {
         match required(&fields, "type")? {
             "inline" => Ok(Self::Inline),
             "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
-            "local" => Ok(Self::Archive(
-                Path::new(required(&fields, "dest")?).join(ARCHIVE),
-            )),
-            other => Err(format!(
-                "type {other:?} is not supported: use inline, registry or local"
-            )),
+            "local" => Ok(Self::Archive(Path::new(required(&fields, "dest")?).join(ARCHIVE))),
+            other => Err(format!("type {other:?} is not supported: use inline, registry or local")),
         }
     }
 }

@@ -85,11 +85,7 @@ impl BuildFiles {
             let problem = "standard input cannot be both the context and the Dockerfile";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let mut dockerfile = if is_file_input {
-            Some(input(FILE_BYTES_MAX)?)
-        } else {
-            None
-        };
+        let mut dockerfile = if is_file_input { Some(input(FILE_BYTES_MAX)?) } else { None };
         let source = if is_input {
             let mut start = input(HEADER_BYTES)?;
             if is_archive(&start) {
@@ -139,18 +135,11 @@ impl BuildFiles {
             return Err(Error::Usage(problem.to_owned()));
         }
         let own = PathBuf::from(format!("{}{IGNORE}", file.display()));
-        let (ignore, ignore_text) = read_ignore(&if own.is_file() {
-            own
-        } else {
-            path.join(IGNORE)
-        })?;
+        let (ignore, ignore_text) =
+            read_ignore(&if own.is_file() { own } else { path.join(IGNORE) })?;
         Ok(Self {
             source: Source::Directory(path.to_owned()),
-            name: file
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned(),
+            name: file.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             dockerfile,
             ignore,
             ignore_text,
@@ -162,20 +151,12 @@ impl BuildFiles {
 /// The Dockerfile of a directory if the user names none.
 pub(super) fn default_dockerfile(directory: &Path) -> PathBuf {
     let (upper, lower) = (directory.join(DOCKERFILE), directory.join("dockerfile"));
-    if !upper.exists() && lower.exists() {
-        lower
-    } else {
-        upper
-    }
+    if !upper.exists() && lower.exists() { lower } else { upper }
 }
 
 /// The patterns of a file that can be missing, and their text.
 pub(super) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
-    let bytes = if path.is_file() {
-        read(path, FILE_BYTES_MAX)?
-    } else {
-        Vec::new()
-    };
+    let bytes = if path.is_file() { read(path, FILE_BYTES_MAX)? } else { Vec::new() };
     let text = String::from_utf8_lossy(&bytes).into_owned();
     let ignore = Ignore::parse(&text);
     let ignore =
@@ -203,25 +184,16 @@ fn input(bytes_max: u64) -> Result<Vec<u8>, Error> {
 }
 
 fn failed(path: &Path, source: std::io::Error) -> Error {
-    Error::File {
-        path: path.to_owned(),
-        source,
-    }
+    Error::File { path: path.to_owned(), source }
 }
 
 /// Lists the files of a context without the ignored ones.
 pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
     let listed_at_ns = Timestamp::now().0;
-    let full = directory
-        .canonicalize()
-        .map_err(|source| failed(directory, source))?;
+    let full = directory.canonicalize().map_err(|source| failed(directory, source))?;
     let machine = rustix::system::uname();
     let mut listed = Listed {
-        origin: format!(
-            "{}:{}",
-            machine.nodename().to_string_lossy(),
-            full.display()
-        ),
+        origin: format!("{}:{}", machine.nodename().to_string_lossy(), full.display()),
         listed_at_ns,
         ..Listed::default()
     };
@@ -237,11 +209,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
     entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     for (name, entry) in entries {
         let (is_text, name) = (name.to_str().is_some(), name.to_string_lossy());
-        let path = if parent.is_empty() {
-            name.into_owned()
-        } else {
-            format!("{parent}/{name}")
-        };
+        let path = if parent.is_empty() { name.into_owned() } else { format!("{parent}/{name}") };
         let is_ignored = ignore.line(&path).is_some();
         if is_ignored && ignore.skips_below(&path) {
             continue;
@@ -250,9 +218,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
             listed.unlisted.extend((!is_ignored).then_some(path));
             continue;
         }
-        let metadata = entry
-            .metadata()
-            .map_err(|source| failed(&entry.path(), source))?;
+        let metadata = entry.metadata().map_err(|source| failed(&entry.path(), source))?;
         let kind = metadata.file_type();
         if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) || is_ignored && !kind.is_dir() {
             continue;
@@ -284,9 +250,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
 }
 
 fn nanoseconds(seconds: i64, nanoseconds: i64) -> u64 {
-    let total = seconds
-        .saturating_mul(1_000_000_000)
-        .saturating_add(nanoseconds);
+    let total = seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds);
     u64::try_from(total).unwrap_or_default()
 }
 
@@ -297,13 +261,7 @@ mod tests {
     #[test]
     fn ignored_files_are_not_listed() {
         let dir = tempfile::tempdir().unwrap();
-        for path in [
-            "dir/gone",
-            "dir/kept/k",
-            "sub/x/deep.txt",
-            "a.log",
-            "gone/a",
-        ] {
+        for path in ["dir/gone", "dir/kept/k", "sub/x/deep.txt", "a.log", "gone/a"] {
             let path = dir.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "text").unwrap();
@@ -312,10 +270,7 @@ mod tests {
         let ignore = Ignore::parse("*.log\ngone\ndir/*\n!dir/kept\n**/deep.txt").unwrap();
         let listed = list(dir.path(), &ignore).unwrap();
         let paths: Vec<_> = listed.files.iter().map(|file| file.path.as_str()).collect();
-        assert_eq!(
-            paths,
-            ["dir", "dir/kept", "dir/kept/k", "link", "sub", "sub/x"]
-        );
+        assert_eq!(paths, ["dir", "dir/kept", "dir/kept/k", "link", "sub", "sub/x"]);
         assert_eq!(listed.files[3].link_target, "a.log");
     }
 
@@ -352,10 +307,7 @@ mod tests {
         }
         let file = dir.path().join("My.Dockerfile");
         let files = BuildFiles::read(dir.path(), Some(&file)).unwrap();
-        assert_eq!(
-            (files.ignore_text.as_str(), files.name.as_str()),
-            ("own", "My.Dockerfile")
-        );
+        assert_eq!((files.ignore_text.as_str(), files.name.as_str()), ("own", "My.Dockerfile"));
         assert!(BuildFiles::read(dir.path(), None).is_err());
     }
 }

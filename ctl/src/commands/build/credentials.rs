@@ -32,9 +32,7 @@ fn registries(start: &Start) -> BTreeSet<String> {
     if let Ok(file) = dockerfile::parse(&start.dockerfile) {
         images.extend(of_file(&file, &start.args));
     }
-    let images = images
-        .iter()
-        .filter_map(|name| name.parse::<Reference>().ok());
+    let images = images.iter().filter_map(|name| name.parse::<Reference>().ok());
     images.map(|image| image.domain().to_owned()).collect()
 }
 
@@ -44,9 +42,7 @@ fn of_file(file: &Dockerfile, given: &BTreeMap<String, String>) -> Vec<String> {
         let lookup = |name: &str| args.get(name).cloned();
         let word = Expander::new(file.escape, &lookup).word(text);
         // Longer ones are no part of a name.
-        word.ok()
-            .filter(|word| word.len() < 1000)
-            .unwrap_or_default()
+        word.ok().filter(|word| word.len() < 1000).unwrap_or_default()
     };
     let mut args = given.clone();
     for at in &file.args {
@@ -64,11 +60,7 @@ fn of_file(file: &Dockerfile, given: &BTreeMap<String, String>) -> Vec<String> {
             if let Instruction::Copy(copy) = &at.value {
                 names.push(copy.from.clone());
             } else if let Instruction::Run(run) = &at.value {
-                names.extend(
-                    run.mounts
-                        .iter()
-                        .map(|mount| mount.source_name().to_owned()),
-                );
+                names.extend(run.mounts.iter().map(|mount| mount.source_name().to_owned()));
             }
         }
     }

@@ -73,19 +73,15 @@ impl FromStr for Output {
 
 impl Output {
     pub(super) fn describe(&self, start: &mut Start) {
-        start.exports.extend(
-            self.destination
-                .as_ref()
-                .map(|destination| i32::from(destination.kind)),
-        );
+        start
+            .exports
+            .extend(self.destination.as_ref().map(|destination| i32::from(destination.kind)));
         start.names.extend(self.name.clone());
         start.pushes |= self.pushes;
     }
 
     pub(super) fn is_standard_output(&self) -> bool {
-        self.destination
-            .as_ref()
-            .is_some_and(Destination::is_standard_output)
+        self.destination.as_ref().is_some_and(Destination::is_standard_output)
     }
 }
 
@@ -109,38 +105,24 @@ impl Exports {
             let problem = "the archive is not shown on a terminal: add dest=FILE or redirect it";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let mut waiting: Vec<_> = outputs
-            .iter()
-            .filter_map(|output| output.destination.clone())
-            .collect();
+        let mut waiting: Vec<_> =
+            outputs.iter().filter_map(|output| output.destination.clone()).collect();
         if let Some(CacheTarget::Archive(path)) = cache {
-            waiting.push(Destination {
-                kind: Kind::Cache,
-                path: path.clone(),
-                is_unpacked: false,
-            });
+            waiting.push(Destination { kind: Kind::Cache, path: path.clone(), is_unpacked: false });
         }
-        Ok(Self {
-            waiting,
-            open: None,
-        })
+        Ok(Self { waiting, open: None })
     }
 
     pub(super) async fn write(&mut self, export: Export) -> Result<(), Error> {
         let mut open = match self.open.take() {
             Some(open) => open,
             None => {
-                let at = self
-                    .waiting
-                    .iter()
-                    .position(|waiting| waiting.kind == export.kind());
+                let at = self.waiting.iter().position(|waiting| waiting.kind == export.kind());
                 let unexpected =
                     || Error::Failed("the node has sent files that were not requested".to_owned());
                 let destination = self.waiting.remove(at.ok_or_else(unexpected)?);
                 let path = destination.path.clone();
-                destination
-                    .open()
-                    .map_err(|source| Error::File { path, source })?
+                destination.open().map_err(|source| Error::File { path, source })?
             }
         };
         let written = if export.data.is_empty() {
@@ -154,15 +136,10 @@ impl Exports {
         }
         drop(open.file);
         if let Some(unpacking) = open.unpacking {
-            let unpacked = unpacking
-                .await
-                .map_err(|error| Error::Failed(error.to_string()))?;
+            let unpacked = unpacking.await.map_err(|error| Error::Failed(error.to_string()))?;
             unpacked.map_err(|error| Error::Failed(failure::chain(&error)))?;
         }
-        written.map_err(|source| Error::File {
-            path: open.path,
-            source,
-        })
+        written.map_err(|source| Error::File { path: open.path, source })
     }
 }
 
@@ -193,10 +170,6 @@ impl Destination {
             self.path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
             std::fs::File::create(&self.path)?.into()
         };
-        Ok(Open {
-            path: self.path,
-            file: std::fs::File::from(file).into(),
-            unpacking,
-        })
+        Ok(Open { path: self.path, file: std::fs::File::from(file).into(), unpacking })
     }
 }

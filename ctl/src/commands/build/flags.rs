@@ -42,12 +42,7 @@ pub(crate) struct Build {
     #[arg(short, long, value_name = "FILE")]
     pub(super) file: Option<PathBuf>,
     /// Set the target build stage to build
-    #[arg(
-        long,
-        value_name = "STAGE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "STAGE", default_value = "", hide_default_value = true)]
     pub(super) target: String,
     /// Set build-time variables
     #[arg(long, value_name = "NAME[=VALUE]")]
@@ -74,12 +69,7 @@ pub(crate) struct Build {
     #[arg(long)]
     pub(super) pull: bool,
     /// Networking mode for the RUN instructions during build: default, none or host
-    #[arg(
-        long,
-        value_name = "MODE",
-        default_value = "default",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "MODE", default_value = "default", hide_default_value = true)]
     pub(super) network: String,
     /// Add a custom host-to-IP mapping (format: "host:ip")
     #[arg(long, value_name = "HOST:IP")]
@@ -227,20 +217,12 @@ impl Build {
             agents: self.ssh.iter().map(|agent| agent.id.clone()).collect(),
             cache_to: self.cache_to.as_ref().map(CacheTarget::for_daemon),
             pushes: self.push,
-            shell: self.shell.then(|| wire::ShellOptions {
-                has_terminal: super::has_terminal(),
-            }),
+            shell: self.shell.then(|| wire::ShellOptions { has_terminal: super::has_terminal() }),
             ..wire::Start::default()
         };
-        self.build_context
-            .iter()
-            .for_each(|cache| cache.describe(&mut start));
-        self.cache_from
-            .iter()
-            .for_each(|cache| cache.describe(&mut start));
-        self.output
-            .iter()
-            .for_each(|output| output.describe(&mut start));
+        self.build_context.iter().for_each(|cache| cache.describe(&mut start));
+        self.cache_from.iter().for_each(|cache| cache.describe(&mut start));
+        self.output.iter().for_each(|output| output.describe(&mut start));
         start.credentials = credentials::of_build(&start);
         start
     }

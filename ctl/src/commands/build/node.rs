@@ -17,10 +17,8 @@ pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
     if condition.has_known_key() {
         Ok(condition)
     } else {
-        Err(
-            "the key is unknown: use one like node.role, node.platform.arch or node.labels.NAME"
-                .to_owned(),
-        )
+        Err("the key is unknown: use one like node.role, node.platform.arch or node.labels.NAME"
+            .to_owned())
     }
 }
 
@@ -37,15 +35,9 @@ pub(super) async fn select(
     nodes.retain(|node| {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active
-            && build
-                .constraint
-                .iter()
-                .all(|constraint| constraint.matches(node))
+            && build.constraint.iter().all(|constraint| constraint.matches(node))
     });
-    let path = build
-        .path
-        .canonicalize()
-        .unwrap_or_else(|_| build.path.clone());
+    let path = build.path.canonicalize().unwrap_or_else(|_| build.path.clone());
     let rank = |node: &Node| Digest::of(format!("{} {}", node.id, path.display()).as_bytes());
     let node = nodes.into_iter().min_by_key(rank);
     let none = || {

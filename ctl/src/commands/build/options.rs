@@ -22,10 +22,7 @@ pub(super) fn fields<'a>(
     let fields = text.split(',').map(|field| {
         let known = field.split_once('=').filter(|(key, _)| keys.contains(key));
         known.ok_or_else(|| {
-            format!(
-                "invalid field {field:?}: use KEY=VALUE with {}",
-                keys.join(", ")
-            )
+            format!("invalid field {field:?}: use KEY=VALUE with {}", keys.join(", "))
         })
     });
     fields.collect()
@@ -47,10 +44,9 @@ impl FromStr for NamedContext {
                 "OCI layouts are not supported: load it with `tar c -C DIRECTORY . | swarmctl image \
                  load`, and use {IMAGE}IMAGE"
             )),
-            Some((name, value)) if !name.is_empty() && !value.is_empty() => Ok(Self {
-                name: name.to_owned(),
-                value: value.to_owned(),
-            }),
+            Some((name, value)) if !name.is_empty() && !value.is_empty() => {
+                Ok(Self { name: name.to_owned(), value: value.to_owned() })
+            }
             Some(_) | None => Err("it must be NAME=PATH".to_owned()),
         }
     }
@@ -61,9 +57,7 @@ impl NamedContext {
         let (name, value) = (self.name.clone(), &self.value);
         match value.strip_prefix(IMAGE) {
             None if is_url(value) => start.context_urls.insert(name, value.clone()),
-            image => start
-                .contexts
-                .insert(name, image.unwrap_or_default().to_owned()),
+            image => start.contexts.insert(name, image.unwrap_or_default().to_owned()),
         };
     }
 
@@ -101,9 +95,7 @@ impl FromStr for Secret {
                 Some(("cache", value @ ("true" | "false"))) => is_keyed = value == "true",
                 Some(("type", "file" | "env")) => {}
                 _ => {
-                    return Err(format!(
-                        "invalid field {field:?}: use id, src, env and cache"
-                    ));
+                    return Err(format!("invalid field {field:?}: use id, src, env and cache"));
                 }
             }
         }
@@ -115,30 +107,20 @@ impl FromStr for Secret {
             Some(_) => SecretSource::Variable(id.clone()),
             None => SecretSource::File(PathBuf::from(&id)),
         });
-        Ok(Self {
-            id,
-            is_keyed,
-            source,
-        })
+        Ok(Self { id, is_keyed, source })
     }
 }
 
 impl Secret {
     pub(super) fn with_value(id: &str, value: SecretBytes) -> Self {
-        Self {
-            id: id.to_owned(),
-            is_keyed: false,
-            source: SecretSource::Value(value),
-        }
+        Self { id: id.to_owned(), is_keyed: false, source: SecretSource::Value(value) }
     }
 
     pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         match &self.source {
             SecretSource::File(path) => {
-                let content = std::fs::read(path).map_err(|source| Error::File {
-                    path: path.clone(),
-                    source,
-                });
+                let content = std::fs::read(path)
+                    .map_err(|source| Error::File { path: path.clone(), source });
                 content.map(Zeroizing::new)
             }
             SecretSource::Value(value) => Ok(Zeroizing::new(value.bytes().to_vec())),
@@ -159,16 +141,8 @@ mod tests {
 
     #[test]
     fn secrets_have_a_source() {
-        for text in [
-            "id=a,src=/x",
-            "type=file,id=a,source=/x",
-            "id=a,env=X",
-            "id=a",
-        ] {
-            assert!(
-                text.parse::<Secret>().is_ok_and(|secret| secret.id == "a"),
-                "{text}"
-            );
+        for text in ["id=a,src=/x", "type=file,id=a,source=/x", "id=a,env=X", "id=a"] {
+            assert!(text.parse::<Secret>().is_ok_and(|secret| secret.id == "a"), "{text}");
         }
         for text in ["", "src=/x", "id=a,mode=1"] {
             assert!(text.parse::<Secret>().is_err(), "{text}");

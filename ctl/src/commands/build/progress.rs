@@ -71,11 +71,7 @@ impl ShownStep {
     fn end_line(&mut self, mode: ProgressMode) {
         let line = String::from_utf8_lossy(&std::mem::take(&mut self.partial)).into_owned();
         // Programs redraw their own progress with carriage returns.
-        let line = line
-            .trim_end_matches(['\n', '\r'])
-            .rsplit('\r')
-            .next()
-            .unwrap_or_default();
+        let line = line.trim_end_matches(['\n', '\r']).rsplit('\r').next().unwrap_or_default();
         if mode == ProgressMode::Plain {
             return output::note(format!("#{} {:.3} {line}", self.number, self.seconds()));
         }
@@ -137,9 +133,9 @@ impl Progress {
             State::Failed => (Some("ERROR"), vec![format!("ERROR: {}", state.error)]),
         };
         match self.mode {
-            ProgressMode::Plain => plain
-                .iter()
-                .for_each(|line| output::note(format!("#{number} {line}"))),
+            ProgressMode::Plain => {
+                plain.iter().for_each(|line| output::note(format!("#{number} {line}")))
+            }
             ProgressMode::Rawjson => output::note(raw_json::step(number, step.started_at, state)),
             ProgressMode::Tty => self.draw(result.map(|result| row(title, result, width()))),
             ProgressMode::Auto | ProgressMode::Quiet => {}
@@ -180,11 +176,7 @@ impl Progress {
         for step in self.running.values() {
             lines.push(row(&step.title, &format!("{:.1}s", step.seconds()), width));
             let skipped = step.lines.len().saturating_sub(SHOWN_LINES);
-            lines.extend(
-                step.lines
-                    .range(skipped..)
-                    .map(|line| format!("=> => {line}")),
-            );
+            lines.extend(step.lines.range(skipped..).map(|line| format!("=> => {line}")));
         }
         if self.drawn > 0 || !lines.is_empty() {
             output::redraw(Stream::Stderr, self.drawn, &lines, width);
@@ -213,13 +205,7 @@ impl Progress {
     fn show_warnings(&mut self) {
         self.interrupt();
         if matches!(self.mode, ProgressMode::Plain | ProgressMode::Tty) {
-            for wire::Warning {
-                rule,
-                message,
-                first_line,
-                ..
-            } in &self.warnings
-            {
+            for wire::Warning { rule, message, first_line, .. } in &self.warnings {
                 output::note(format!("warning: {rule}: {message} (line {first_line})"));
             }
         }
@@ -290,9 +276,6 @@ mod tests {
     fn long_titles_leave_room_for_the_result() {
         assert_eq!(row("RUN make", "1.0s", 80), "=> RUN make  1.0s");
         let long = row(&"\u{1b}x".repeat(50), "CACHED", 40);
-        assert!(
-            long.ends_with("  CACHED") && long.chars().count() == 39,
-            "{long}"
-        );
+        assert!(long.ends_with("  CACHED") && long.chars().count() == 39, "{long}");
     }
 }

@@ -47,10 +47,7 @@ pub(crate) async fn build(
             built.insert(base.name.clone(), digest);
         }
         // With its digest, `--pull` does not look for the image in a registry.
-        let image = match built[&base.name]
-            .as_ref()
-            .filter(|digest| !digest.is_empty())
-        {
+        let image = match built[&base.name].as_ref().filter(|digest| !digest.is_empty()) {
             Some(digest) => format!("{}@{digest}", base.image()),
             None => base.image().to_owned(),
         };
@@ -87,23 +84,14 @@ async fn build_one(
         Some(format!("--build-context={name}=docker-image://{image}"))
     });
     let contexts: Vec<String> = contexts.collect();
-    let own = section
-        .flags
-        .iter()
-        .map(String::as_str)
-        .filter(|flag| !flags.contains(flag));
+    let own = section.flags.iter().map(String::as_str).filter(|flag| !flags.contains(flag));
     let arguments = own
         .chain(flags.iter().copied())
         .chain(contexts.iter().map(String::as_str))
         .chain([&*tag, "--", &section.context]);
     let parsed = Flags::try_parse_from(arguments).map_err(|error| {
         let text = error.to_string();
-        failed(
-            text.lines()
-                .next()
-                .unwrap_or_default()
-                .trim_start_matches("error: "),
-        )
+        failed(text.lines().next().unwrap_or_default().trim_start_matches("error: "))
     });
     let mut build = parsed?.build;
     for (id, value) in project.build_secrets(section) {
@@ -113,10 +101,7 @@ async fn build_one(
         Some(text) if build.path.is_dir() => {
             BuildFiles::in_directory(&build.path, None, Some(text))
         }
-        Some(dockerfile) => build.files().map(|files| BuildFiles {
-            dockerfile,
-            ..files
-        }),
+        Some(dockerfile) => build.files().map(|files| BuildFiles { dockerfile, ..files }),
         None => build.files(),
     };
     let files = files.map_err(|error| {

@@ -38,10 +38,7 @@ pub(super) fn output(number: usize, output: &wire::Output) -> Value {
 }
 
 pub(super) fn warning(warning: &wire::Warning) -> Value {
-    let short = format!(
-        "{}: {} (line {})",
-        warning.rule, warning.message, warning.first_line
-    );
+    let short = format!("{}: {} (line {})", warning.rule, warning.message, warning.first_line);
     json!({"warnings": [{
         "level": 1,
         "short": BASE64_STANDARD.encode(short),

@@ -37,10 +37,7 @@ impl Build {
             return Ok(output::line(&built.id)?);
         }
         let id = built.id.trim_start_matches("sha256:");
-        output::line(format!(
-            "Successfully built {}",
-            id.get(..SHORT_LEN).unwrap_or(id)
-        ))?;
+        output::line(format!("Successfully built {}", id.get(..SHORT_LEN).unwrap_or(id)))?;
         for name in &self.tag {
             output::line(format!("Successfully tagged {name}"))?;
         }
@@ -49,8 +46,5 @@ impl Build {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Error> {
-    std::fs::write(path, text).map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })
+    std::fs::write(path, text).map_err(|source| Error::File { path: path.to_owned(), source })
 }

@@ -70,10 +70,7 @@ impl Application {
         image: &mut Image,
         container: Container,
     ) -> Result<local::CreateResponse, Error> {
-        let request = CreateRequest {
-            name: container.name,
-            spec: Some((&container.spec).into()),
-        };
+        let request = CreateRequest { name: container.name, spec: Some((&container.spec).into()) };
         image.create(&self.connection, request).await
     }
 
@@ -122,10 +119,7 @@ impl Application {
     }
 
     pub(super) async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {
-        let request = RenameRequest {
-            key: id.to_owned(),
-            name: name.to_owned(),
-        };
+        let request = RenameRequest { key: id.to_owned(), name: name.to_owned() };
         self.connection.local_containers()?.rename(request).await?;
         Ok(())
     }
@@ -158,10 +152,7 @@ impl Application {
     /// Removes the spare containers of an interrupted `up`, and returns their names to the others.
     async fn recover(&self) -> Result<(), Error> {
         let all = containers(&self.connection, &self.project.name).await?;
-        for container in all
-            .iter()
-            .filter(|container| service_of(container).is_some())
-        {
+        for container in all.iter().filter(|container| service_of(container).is_some()) {
             if is_spare(container, &all) {
                 remove(&self.connection, container, false).await?;
             } else if let Some(name) = container.name.strip_suffix(REPLACED) {
@@ -230,10 +221,7 @@ fn is_spare(container: &local::Container, all: &[local::Container]) -> bool {
 pub(super) async fn all_containers(
     connection: &Connection,
 ) -> Result<Vec<local::Container>, Error> {
-    let request = ListRequest {
-        all: true,
-        ..ListRequest::default()
-    };
+    let request = ListRequest { all: true, ..ListRequest::default() };
     let listed = connection.local_containers()?.list(request).await?;
     let mut containers = listed.into_inner().containers;
     containers.retain(|container| !container.is_task);
@@ -269,11 +257,8 @@ pub(super) fn is_of(project: &str, label: Option<&String>) -> bool {
 }
 
 pub(super) async fn stop(connection: &Connection, id: &str, timeout: Timeout) -> Result<(), Error> {
-    let request = StopRequest {
-        key: id.to_owned(),
-        grace_period: timeout.nanos(),
-        ..StopRequest::default()
-    };
+    let request =
+        StopRequest { key: id.to_owned(), grace_period: timeout.nanos(), ..StopRequest::default() };
     connection.local_containers()?.stop(request).await?;
     Ok(())
 }
@@ -285,12 +270,8 @@ pub(super) async fn discard(
     with_volumes: bool,
 ) -> Result<(), Error> {
     stop(connection, id, Timeout::default()).await?;
-    let request = RemoveRequest {
-        key: id.to_owned(),
-        force: true,
-        with_volumes,
-        ..RemoveRequest::default()
-    };
+    let request =
+        RemoveRequest { key: id.to_owned(), force: true, with_volumes, ..RemoveRequest::default() };
     connection.local_containers()?.remove(request).await?;
     Ok(())
 }

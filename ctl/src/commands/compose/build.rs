@@ -58,10 +58,7 @@ pub(super) struct Build {
 
 impl Build {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let Application {
-            connection,
-            project,
-        } = flags.open(host, &self.services).await?;
+        let Application { connection, project } = flags.open(host, &self.services).await?;
         for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
             if value.as_ref().is_some_and(|value| value != "false") {
                 output::note(format_args!(

@@ -37,11 +37,7 @@ impl Application {
                 errors.extend(discard(&self.connection, &old.id, false).await.err());
             }
         }
-        for orphan in options
-            .orphans
-            .iter()
-            .filter(|orphan| progress.is_set_aside(orphan))
-        {
+        for orphan in options.orphans.iter().filter(|orphan| progress.is_set_aside(orphan)) {
             let result = if is_complete {
                 remove(&self.connection, orphan, false).await
             } else {
@@ -64,9 +60,7 @@ impl Application {
             self.set_aside(orphan, options.timeout, progress).await?;
         }
         for (index, step) in steps.iter().enumerate() {
-            interrupts
-                .cancel(self.wait_for_dependencies(step, &steps[..index], options))
-                .await?;
+            interrupts.cancel(self.wait_for_dependencies(step, &steps[..index], options)).await?;
             self.take(step, options.timeout, progress).await?;
             progress.done += 1;
             // Containers with common namespaces can only return together, so they stay until the end.
@@ -107,8 +101,7 @@ impl Application {
         timeout: Timeout,
         progress: &mut Progress,
     ) -> Result<(), Error> {
-        self.rename(&container.id, &format!("{}{REPLACED}", container.name))
-            .await?;
+        self.rename(&container.id, &format!("{}{REPLACED}", container.name)).await?;
         progress.set_aside.insert(container.id.clone());
         stop(&self.connection, &container.id, timeout).await
     }

@@ -25,14 +25,8 @@ pub(super) fn write(project: &str, container: &mut Container) -> Result<(), Erro
         return Ok(());
     }
     let directory = directory(project)?;
-    let failed = |source| Error::File {
-        path: directory.clone(),
-        source,
-    };
-    let created = std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&directory);
+    let failed = |source| Error::File { path: directory.clone(), source };
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
     created.map_err(failed)?;
     let task = std::sync::Arc::make_mut(&mut container.spec.task);
     for file in files {
@@ -68,10 +62,9 @@ pub(super) fn remove(project: &str) -> Result<(), Error> {
         return Ok(());
     };
     match std::fs::remove_dir_all(&directory) {
-        Err(source) if source.kind() != ErrorKind::NotFound => Err(Error::File {
-            path: directory,
-            source,
-        }),
+        Err(source) if source.kind() != ErrorKind::NotFound => {
+            Err(Error::File { path: directory, source })
+        }
         _ => Ok(()),
     }
 }

@@ -45,9 +45,7 @@ impl CopyFiles {
         let mut targets = vec![existing.container(service, self.index)?];
         if self.index.is_none() {
             let all = existing.containers();
-            targets = all
-                .filter(|container| service_of(container) == Some(service))
-                .collect();
+            targets = all.filter(|container| service_of(container) == Some(service)).collect();
         }
         if targets.len() > 1 && copy.source == "-" {
             let problem = "standard input can only be copied to one container: use --index";

@@ -90,10 +90,7 @@ impl Application {
                     "" if needs_check => "has no health check",
                     _ => return None,
                 };
-                Some(format!(
-                    "container {} {state}; see \"swarmctl logs {0}\"",
-                    container.name
-                ))
+                Some(format!("container {} {state}; see \"swarmctl logs {0}\"", container.name))
             });
             if let Some(reason) = failed {
                 let problem = format!("service {name:?} cannot become healthy: {reason}");

@@ -49,8 +49,7 @@ impl Down {
                 services.retain(|service| is_named(&self.services, &service.name));
                 let (connection, project) = (&application.connection, &application.project);
                 let shared = self.volumes_of_others(flags, &project.name)?;
-                self.remove(connection, &project.name, Some(project), &shared)
-                    .await?;
+                self.remove(connection, &project.name, Some(project), &shared).await?;
                 if let Some(removed) = self.rmi {
                     images::remove(connection, project, removed).await?;
                 }
@@ -77,9 +76,7 @@ impl Down {
             return Ok(vec![]);
         }
         let mut others = flags.read_all_profiles(name)?;
-        others
-            .services
-            .retain(|service| !self.services.contains(&service.name));
+        others.services.retain(|service| !self.services.contains(&service.name));
         let volumes = others.local_volumes().into_iter();
         Ok(volumes.map(|(name, _)| name).collect())
     }
@@ -124,11 +121,7 @@ impl Down {
         }
         if self.volumes {
             // Services that are not named can share volumes with those that are.
-            let users: &[Container] = if self.services.is_empty() {
-                &[]
-            } else {
-                &remaining[..]
-            };
+            let users: &[Container] = if self.services.is_empty() { &[] } else { &remaining[..] };
             volumes::remove(connection, name, project, &mounted, users, shared).await?;
         }
         Ok(())

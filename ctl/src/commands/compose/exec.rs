@@ -45,11 +45,7 @@ impl Exec {
                 self.index
             ))
         })?;
-        let options = if self.no_tty {
-            self.options
-        } else {
-            self.options.with_terminal()
-        };
+        let options = if self.no_tty { self.options } else { self.options.with_terminal() };
         options.run(host, &container.id).await
     }
 }

@@ -125,10 +125,7 @@ impl Existing {
         }
         let mut errors = vec![];
         for container in self.containers().filter(|container| is_running(container)) {
-            let request = KillRequest {
-                key: container.id.clone(),
-                signal: signal.to_owned(),
-            };
+            let request = KillRequest { key: container.id.clone(), signal: signal.to_owned() };
             match client.kill(request).await {
                 Ok(_) => output::note(format_args!("Container {} killed", container.name)),
                 Err(status) => errors.push(status.into()),
@@ -143,9 +140,7 @@ pub(super) fn take_levels(project: &Project, all: &mut Vec<Container>) -> Vec<Ve
     let mut levels = vec![];
     for level in project.start_levels() {
         let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
-        let own = all.extract_if(.., |container| {
-            service_of(container).is_some_and(is_in_level)
-        });
+        let own = all.extract_if(.., |container| service_of(container).is_some_and(is_in_level));
         levels.push(own.collect());
     }
     levels

@@ -13,10 +13,7 @@ use crate::output;
 
 /// The directory at which relative paths start.
 pub(crate) fn current_directory() -> Result<PathBuf, Error> {
-    std::env::current_dir().map_err(|source| Error::File {
-        path: ".".into(),
-        source,
-    })
+    std::env::current_dir().map_err(|source| Error::File { path: ".".into(), source })
 }
 
 /// The files and variables of this machine.
@@ -30,10 +27,7 @@ impl Machine {
     /// Reads an application, and prints its warnings.
     pub(crate) fn load(&self, input: &Input) -> Result<Project, Error> {
         let project = compose::load(input, self).map_err(|errors| {
-            let errors = errors
-                .0
-                .iter()
-                .map(|error| Error::Failed(error.to_string()));
+            let errors = errors.0.iter().map(|error| Error::Failed(error.to_string()));
             Error::Several(errors.collect())
         })?;
         for warning in &project.warnings {

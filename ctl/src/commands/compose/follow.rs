@@ -79,14 +79,8 @@ async fn read(
     options: LogOptions,
     mut print: impl FnMut(&LogLine) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let request = ReadLogsRequest {
-        options: Some(options),
-    };
-    let mut batches = connection
-        .container(id)?
-        .read_logs(request)
-        .await?
-        .into_inner();
+    let request = ReadLogsRequest { options: Some(options) };
+    let mut batches = connection.container(id)?.read_logs(request).await?.into_inner();
     while let Some(batch) = batches.message().await? {
         batch.lines.iter().try_for_each(&mut print)?;
     }
@@ -106,11 +100,7 @@ pub(super) async fn until_end(
     let id = container.id.as_str();
     let mut since = since.0;
     loop {
-        let options = LogOptions {
-            follow: true,
-            since,
-            ..LogOptions::default()
-        };
+        let options = LogOptions { follow: true, since, ..LogOptions::default() };
         let mut print = |prefix: &str, line: &LogLine| -> Result<(), Error> {
             since = since.max(line.timestamp + 1);
             let stream = if line.stream == i32::from(LogStream::Stderr) {
@@ -137,15 +127,8 @@ pub(super) async fn until_end(
         }
         tokio::time::sleep(RESTART_EVERY).await;
         let request = proto::local::ListRequest::default();
-        let running = connection
-            .local_containers()?
-            .list(request)
-            .await?
-            .into_inner();
-        let mut running = running
-            .containers
-            .iter()
-            .filter(|container| is_running(container));
+        let running = connection.local_containers()?.list(request).await?.into_inner();
+        let mut running = running.containers.iter().filter(|container| is_running(container));
         if !running.any(|container| container.id == id) {
             return Ok(Some(code));
         }

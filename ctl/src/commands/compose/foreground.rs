@@ -136,18 +136,12 @@ impl Foreground {
         if code == 0 {
             return Ok(());
         }
-        Err(Error::Program {
-            code: u8::try_from(code).unwrap_or(u8::MAX),
-            reason: String::new(),
-        })
+        Err(Error::Program { code: u8::try_from(code).unwrap_or(u8::MAX), reason: String::new() })
     }
 }
 
 async fn find(application: &Application, services: &[&Service]) -> Result<Existing, Error> {
-    let names: Vec<String> = services
-        .iter()
-        .map(|service| service.name.clone())
-        .collect();
+    let names: Vec<String> = services.iter().map(|service| service.name.clone()).collect();
     Ok(Existing::of(application).await?.only(&names))
 }
 

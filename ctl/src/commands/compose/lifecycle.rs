@@ -82,14 +82,9 @@ impl Start {
         for service in &self.services {
             existing.container(service, None)?;
         }
-        let application = project.map(|project| Application {
-            connection: existing.connection.clone(),
-            project,
-        });
-        for container in existing
-            .containers()
-            .filter(|container| !is_running(container))
-        {
+        let application =
+            project.map(|project| Application { connection: existing.connection.clone(), project });
+        for container in existing.containers().filter(|container| !is_running(container)) {
             if let Some(application) = &application {
                 let services = application.project.services.iter();
                 let own =
@@ -148,11 +143,7 @@ impl Rm {
         }
         let mut errors = vec![];
         for container in removed.into_iter().rev() {
-            errors.extend(
-                remove(&existing.connection, container, self.volumes)
-                    .await
-                    .err(),
-            );
+            errors.extend(remove(&existing.connection, container, self.volumes).await.err());
         }
         Error::join(errors)
     }

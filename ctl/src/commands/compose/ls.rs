@@ -15,11 +15,8 @@ use crate::flags::list::{ListFlags, help};
 use crate::output;
 use crate::output::format::{Column, Format, Row, print_list, row, shown};
 
-const COLUMNS: [Column; 3] = [
-    shown("Name", "NAME"),
-    shown("Status", "STATUS"),
-    shown("ConfigFiles", "CONFIG FILES"),
-];
+const COLUMNS: [Column; 3] =
+    [shown("Name", "NAME"), shown("Status", "STATUS"), shown("ConfigFiles", "CONFIG FILES")];
 
 /// List the applications of this machine
 #[derive(Args, Debug)]
@@ -49,12 +46,7 @@ impl Ls {
         }
         projects.retain(|name, _| filters.any("name", |part| name.contains(part)));
         let rows = projects.iter().map(|(name, own)| project_row(name, own));
-        print(
-            &COLUMNS,
-            rows.collect(),
-            self.list.format.as_ref(),
-            self.list.quiet,
-        )
+        print(&COLUMNS, rows.collect(), self.list.format.as_ref(), self.list.quiet)
     }
 }
 
@@ -68,14 +60,9 @@ fn project_row(name: &str, containers: &[&Container]) -> Row {
         let paths = lists.flat_map(|list| list.split(','));
         files.extend(paths.filter(|path| seen.insert(*path)));
     }
-    let counts = counts
-        .iter()
-        .map(|(state, count)| format!("{state}({count})"));
+    let counts = counts.iter().map(|(state, count)| format!("{state}({count})"));
     let status = counts.collect::<Vec<_>>().join(", ");
-    row(
-        &COLUMNS,
-        [name.into(), status.into(), files.join(",").into()],
-    )
+    row(&COLUMNS, [name.into(), status.into(), files.join(",").into()])
 }
 
 /// Prints a list. As in Docker Compose, its JSON is a single array.

@@ -24,9 +24,7 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
                 )));
             }
             None => {
-                let request = CreateNetworkRequest {
-                    spec: Some((&spec).into()),
-                };
+                let request = CreateNetworkRequest { spec: Some((&spec).into()) };
                 networks.create(request).await?;
                 output::note(format_args!("Network {} created", spec.name));
             }
@@ -61,10 +59,7 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
             .pools
             .iter()
             .filter(|pool| wanted.pools.iter().any(|own| is_ipv4(own) == is_ipv4(pool)))
-            .map(|pool| AddressPool {
-                gateway: None,
-                ..pool.clone()
-            })
+            .map(|pool| AddressPool { gateway: None, ..pool.clone() })
             .collect(),
         // It has no effect on a local network.
         attachable: false,
@@ -92,15 +87,8 @@ pub(super) async fn remove(
         }
         let mut remaining = remaining.iter();
         let stopped = remaining.find(|container| container.networks.contains(&spec.name));
-        if let Some(user) = network
-            .user
-            .as_ref()
-            .or(stopped.map(|container| &container.name))
-        {
-            output::note(format_args!(
-                "Network {} remains: container {user} uses it",
-                spec.name
-            ));
+        if let Some(user) = network.user.as_ref().or(stopped.map(|container| &container.name)) {
+            output::note(format_args!("Network {} remains: container {user} uses it", spec.name));
             continue;
         }
         let request = RemoveNetworkRequest { key: network.id };
@@ -120,24 +108,15 @@ pub(super) struct ListedNetwork {
 
 /// All networks of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<ListedNetwork>, Error> {
-    let listed = connection
-        .local_networks()?
-        .list(ListNetworksRequest {})
-        .await?;
+    let listed = connection.local_networks()?.list(ListNetworksRequest {}).await?;
     let networks = listed.into_inner().networks.into_iter();
-    let networks = networks.map(
-        |LocalNetwork {
-             network,
-             mut endpoints,
-             ..
-         }| {
-            let network = network.unwrap_or_default();
-            Ok(ListedNetwork {
-                id: network.id,
-                spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
-                user: endpoints.pop().map(|endpoint| endpoint.container_name),
-            })
-        },
-    );
+    let networks = networks.map(|LocalNetwork { network, mut endpoints, .. }| {
+        let network = network.unwrap_or_default();
+        Ok(ListedNetwork {
+            id: network.id,
+            spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
+            user: endpoints.pop().map(|endpoint| endpoint.container_name),
+        })
+    });
     networks.collect()
 }

@@ -75,9 +75,7 @@ impl Step<'_> {
 
     /// Whether a service runs in the namespaces of this one.
     pub(super) fn hosts(&self, other: &Service) -> bool {
-        other
-            .namespace_owners()
-            .any(|name| name == self.service.name)
+        other.namespace_owners().any(|name| name == self.service.name)
     }
 
     /// Whether the containers of a later service must be replaced because of this step.
@@ -126,9 +124,7 @@ impl<'a> Plan<'a> {
     /// error, the steps have the containers that were created before it.
     pub(super) async fn add(&mut self, selected: &[&Service]) -> Result<(), Error> {
         let all = all_containers(&self.application.connection).await?;
-        let ids = all
-            .into_iter()
-            .map(|container| (container.name, container.id));
+        let ids = all.into_iter().map(|container| (container.name, container.id));
         self.ids = ids.collect();
         for service in self.application.project.start_order() {
             let existing = self.application.containers_of(&service.name).await?;
@@ -155,22 +151,18 @@ impl<'a> Plan<'a> {
             image.obtain().await?;
         }
         for number in 1..=service.scale() {
-            let index = existing
-                .iter()
-                .position(|old| number_of(old) == Some(number));
+            let index = existing.iter().position(|old| number_of(old) == Some(number));
             let old = index.map(|index| existing.swap_remove(index));
             let container = self.container(service, number)?;
             let is_kept = match &old {
                 Some(_) if self.options.keeps_containers => true,
                 Some(old) if !is_outdated && !self.options.is_forced => {
-                    self.is_current(service, old, &container, &mut image)
-                        .await?
+                    self.is_current(service, old, &container, &mut image).await?
                 }
                 Some(_) | None => false,
             };
             let action = if !is_kept {
-                self.create(service, container, number, old.as_ref(), &mut image)
-                    .await?
+                self.create(service, container, number, old.as_ref(), &mut image).await?
             } else if is_restarted && old.as_ref().is_some_and(is_running) {
                 Action::Restart
             } else {
@@ -197,8 +189,7 @@ impl<'a> Plan<'a> {
                     let mut image = self.application.image(service, self.options.is_quiet)?;
                     image.obtain().await?;
                     let container = self.container(service, number)?;
-                    self.create(service, container, number, Some(&old), &mut image)
-                        .await?
+                    self.create(service, container, number, Some(&old), &mut image).await?
                 }
                 _ if is_restarted => Action::Restart,
                 _ => continue,
@@ -215,12 +206,7 @@ impl<'a> Plan<'a> {
         old: Option<local::Container>,
         action: Action,
     ) {
-        self.steps.push(Step {
-            service,
-            is_selected,
-            old,
-            action,
-        });
+        self.steps.push(Step { service, is_selected, old, action });
     }
 
     /// A container as the files describe it.
@@ -317,12 +303,6 @@ impl<'a> Plan<'a> {
         let created = created.map_err(|error| Error::Failed(format!("container {name}: {error}")));
         let id = created?.id;
         self.ids.insert(name.clone(), id.clone());
-        Ok(Action::Create(NewContainer {
-            id,
-            number,
-            name,
-            has_name,
-            has_data,
-        }))
+        Ok(Action::Create(NewContainer { id, number, name, has_name, has_data }))
     }
 }

@@ -50,10 +50,7 @@ impl ProjectFlags {
         host: &Host,
         services: &[String],
     ) -> Result<Application, Error> {
-        let input = Input {
-            skips_contents: true,
-            ..self.input(services)?
-        };
+        let input = Input { skips_contents: true, ..self.input(services)? };
         open(host, input).await
     }
 
@@ -97,9 +94,7 @@ impl ProjectFlags {
             && !path.is_dir()
         {
             let path = path.display().to_string();
-            return Err(Error::Usage(format!(
-                "--project-directory {path:?} is not a directory"
-            )));
+            return Err(Error::Usage(format!("--project-directory {path:?} is not a directory")));
         }
         Ok(Input {
             files: self.file.clone(),
@@ -126,10 +121,7 @@ async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
         select(&project, name)?;
     }
     let connection = host.connect().await?;
-    Ok(Application {
-        connection,
-        project,
-    })
+    Ok(Application { connection, project })
 }
 
 /// The name in lower case, as in Docker Compose. Earlier releases have kept capitals, and their projects must
@@ -147,25 +139,14 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
     let containers = all_containers(&connection).await?;
     let volumes = volumes::list(&connection).await?;
     let networks = network::list(&connection).await?;
-    let labels = containers
-        .iter()
-        .map(|container| container.labels.get(PROJECT_LABEL));
-    let labels = labels.chain(
-        volumes
-            .iter()
-            .map(|volume| volume.labels.get(PROJECT_LABEL)),
-    );
-    let labels = labels.chain(
-        networks
-            .iter()
-            .map(|network| network.spec.labels.get(PROJECT_LABEL)),
-    );
+    let labels = containers.iter().map(|container| container.labels.get(PROJECT_LABEL));
+    let labels = labels.chain(volumes.iter().map(|volume| volume.labels.get(PROJECT_LABEL)));
+    let labels =
+        labels.chain(networks.iter().map(|network| network.spec.labels.get(PROJECT_LABEL)));
     let projects: Vec<&String> = labels.flatten().collect();
     // A volume that the user has created or restored has no label.
     let prefix = format!("{written}_");
-    let has_volume = volumes
-        .iter()
-        .any(|volume| volume.name.starts_with(&prefix));
+    let has_volume = volumes.iter().any(|volume| volume.name.starts_with(&prefix));
     let exists = projects.contains(&&written) || has_volume && !projects.contains(&&lower);
     Ok(if exists { written } else { lower })
 }
@@ -189,13 +170,11 @@ pub(super) fn is_named(names: &[String], service: &str) -> bool {
 /// The service with this name.
 pub(super) fn select<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
     let mut services = project.services.iter();
-    services
-        .find(|service| service.name == name)
-        .ok_or_else(|| {
-            let names = project.services.iter().map(|service| service.name.as_str());
-            let names = names.collect::<Vec<_>>().join(", ");
-            Error::Usage(format!(
-                "service {name:?} does not exist, or its profile is not enabled: use {names}"
-            ))
-        })
+    services.find(|service| service.name == name).ok_or_else(|| {
+        let names = project.services.iter().map(|service| service.name.as_str());
+        let names = names.collect::<Vec<_>>().join(", ");
+        Error::Usage(format!(
+            "service {name:?} does not exist, or its profile is not enabled: use {names}"
+        ))
+    })
 }

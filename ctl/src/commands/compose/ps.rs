@@ -43,16 +43,11 @@ impl Ps {
         let (name, project) = match flags.given_name(host).await? {
             Some(name) if self.orphans => (name, None),
             Some(_) | None => {
-                let project = flags
-                    .open_without_contents(host, &self.names)
-                    .await?
-                    .project;
+                let project = flags.open_without_contents(host, &self.names).await?.project;
                 (project.name.clone(), Some(project))
             }
         };
-        let mut list = self
-            .list
-            .with_filter("label", &format!("{PROJECT_LABEL}={name}"));
+        let mut list = self.list.with_filter("label", &format!("{PROJECT_LABEL}={name}"));
         // The filter applies before --last.
         if let [service] = &self.names[..] {
             list = list.with_filter("label", &format!("{SERVICE_LABEL}={service}"));
@@ -69,9 +64,7 @@ impl Ps {
         }
         containers.retain(|container| {
             let service = service_of(container);
-            let is_known = project
-                .as_ref()
-                .is_some_and(|project| project.has_service(service));
+            let is_known = project.as_ref().is_some_and(|project| project.has_service(service));
             is_named(&self.names, service) && (self.orphans || is_known)
         });
         if self.services {
@@ -102,8 +95,5 @@ impl Ps {
 }
 
 fn service_of(container: &Container) -> &str {
-    container
-        .labels
-        .get(SERVICE_LABEL)
-        .map_or("", String::as_str)
+    container.labels.get(SERVICE_LABEL).map_or("", String::as_str)
 }

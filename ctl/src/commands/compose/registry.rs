@@ -72,9 +72,7 @@ impl Pull {
             let is_built = built.contains(name);
             let is_never = self
                 .policy
-                .map_or(service.pull == compose::Pull::Never, |policy| {
-                    policy == PullPolicy::Never
-                });
+                .map_or(service.pull == compose::Pull::Never, |policy| policy == PullPolicy::Never);
             let is_skipped = is_never || !service.names_image || is_built && self.ignore_buildable;
             if is_skipped || !seen.insert(name) {
                 continue;
@@ -104,10 +102,7 @@ impl Push {
                 ));
                 continue;
             };
-            let tags = build
-                .flags
-                .iter()
-                .filter_map(|flag| flag.strip_prefix("--tag="));
+            let tags = build.flags.iter().filter_map(|flag| flag.strip_prefix("--tag="));
             for name in std::iter::once(service.image()).chain(tags) {
                 if !seen.insert(name) {
                     continue;

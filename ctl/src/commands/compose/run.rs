@@ -146,8 +146,7 @@ impl Run {
         application.prepare().await?;
         let mut interrupts = Interrupts::new()?;
         if !self.no_deps || self.remove_orphans {
-            self.start_others(&application, needed, &mut interrupts)
-                .await?;
+            self.start_others(&application, needed, &mut interrupts).await?;
         }
         for dependency in service.dependencies().iter().filter(|_| !self.no_deps) {
             interrupts.cancel(application.wait_for(dependency)).await?;
@@ -181,10 +180,8 @@ impl Run {
     ) -> Result<(), Error> {
         needed.retain(|other| other.name != self.service);
         let _turn = interrupts.cancel(application.take_turn()).await?;
-        let mut options = UpOptions {
-            is_quiet: self.quiet || self.quiet_pull,
-            ..UpOptions::default()
-        };
+        let mut options =
+            UpOptions { is_quiet: self.quiet || self.quiet_pull, ..UpOptions::default() };
         if self.remove_orphans {
             options.orphans = application.orphans().await?;
         }
@@ -194,12 +191,7 @@ impl Run {
     /// Gives a container of the service its own name, ports and addresses, and more mounts.
     fn set_connections(&self, project: &Project, container: &mut Container) -> Result<(), Error> {
         let random = TaskId::generate(&mut OsRandom).to_string();
-        let name = format!(
-            "{}-{}-run-{}",
-            project.name,
-            self.service,
-            &random[..SUFFIX_LEN]
-        );
+        let name = format!("{}-{}-run-{}", project.name, self.service, &random[..SUFFIX_LEN]);
         container.name = self.name.clone().unwrap_or(name);
         for mount in &self.volume {
             project.add_mount(container, mount.clone());
@@ -233,8 +225,7 @@ impl Run {
         spec.auto_remove = self.rm;
         let task = &mut Arc::make_mut(&mut spec.task).container;
         task.labels.extend(self.label.iter().cloned());
-        task.labels
-            .insert(ONE_OFF_LABEL.to_owned(), "True".to_owned());
+        task.labels.insert(ONE_OFF_LABEL.to_owned(), "True".to_owned());
         task.tty = has_terminal;
         task.open_stdin = self.interactive && !self.detach;
         if !self.command.is_empty() {
@@ -257,9 +248,7 @@ impl Run {
             task.capability_drop.remove(&Text::from(name.as_str()));
             task.capability_add.insert(name.as_str().into());
         }
-        let given = env::all(&self.env_from_file, &self.env, |name| {
-            std::env::var(name).ok()
-        })?;
+        let given = env::all(&self.env_from_file, &self.env, |name| std::env::var(name).ok())?;
         task.env = env::merge(std::mem::take(&mut task.env).into_iter().chain(given));
         Ok(())
     }

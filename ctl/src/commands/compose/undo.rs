@@ -35,10 +35,7 @@ impl Progress {
         steps: &'a [Step<'s>],
         undone: &BTreeSet<usize>,
     ) -> Vec<&'a Step<'s>> {
-        (0..self.done)
-            .filter(|index| !undone.contains(index))
-            .map(|index| &steps[index])
-            .collect()
+        (0..self.done).filter(|index| !undone.contains(index)).map(|index| &steps[index]).collect()
     }
 }
 
@@ -97,10 +94,7 @@ impl Application {
                     old.name, owner.service.name
                 )));
             } else if step.was_running() && (is_set_aside || is_cut_off) {
-                output::note(format_args!(
-                    "Container {} keeps its previous settings",
-                    old.name
-                ));
+                output::note(format_args!("Container {} keeps its previous settings", old.name));
                 errors.extend(self.restart(old, Timeout::default()).await.err());
                 restored.push(step);
             }
@@ -118,11 +112,7 @@ impl Application {
     ) -> Result<(), Error> {
         let name = &orphan.name;
         let has_its_name = |step: &&Step| step.new_container().is_some_and(|new| new.name == *name);
-        if let Some(successor) = progress
-            .staying(steps, undone)
-            .into_iter()
-            .find(has_its_name)
-        {
+        if let Some(successor) = progress.staying(steps, undone).into_iter().find(has_its_name) {
             let displaced = displaced_name(name, &orphan.id);
             self.rename(&orphan.id, &displaced).await?;
             return Err(Error::Failed(format!(
@@ -179,16 +169,8 @@ services:
     /// The step for `SERVICE[:DETAIL]`. Without a detail, it replaces a running container that has no data.
     fn step<'a>(project: &'a Project, text: &str) -> Step<'a> {
         let (name, detail) = text.split_once(':').unwrap_or((text, ""));
-        let state = if detail == "stopped" {
-            State::Exited
-        } else {
-            State::Running
-        };
-        let old = Container {
-            id: name.to_owned(),
-            state: state.into(),
-            ..Container::default()
-        };
+        let state = if detail == "stopped" { State::Exited } else { State::Running };
+        let old = Container { id: name.to_owned(), state: state.into(), ..Container::default() };
         let new = NewContainer {
             id: format!("new {name}"),
             number: 1,
@@ -201,11 +183,7 @@ services:
             service: services.find(|service| service.name == name).unwrap(),
             is_selected: true,
             old: (detail != "added").then_some(old),
-            action: if detail == "kept" {
-                Action::Keep
-            } else {
-                Action::Create(new)
-            },
+            action: if detail == "kept" { Action::Keep } else { Action::Create(new) },
         }
     }
 

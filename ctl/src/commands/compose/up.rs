@@ -92,17 +92,13 @@ impl Up {
         }
         let services = selected(&application.project, &self.services, !self.no_deps);
         if let Some(name) = &self.foreground.exit_code_from
-            && services
-                .iter()
-                .all(|service| service.name != *name || service.scale() == 0)
+            && services.iter().all(|service| service.name != *name || service.scale() == 0)
         {
             let problem = format!("--exit-code-from: this command starts no service {name:?}");
             return Err(Error::Usage(problem));
         }
         if !self.no_build {
-            application
-                .build(&services, self.build, self.quiet_build)
-                .await?;
+            application.build(&services, self.build, self.quiet_build).await?;
         }
         application.prepare().await?;
         let mut interrupts = Interrupts::new()?;
@@ -124,16 +120,12 @@ impl Up {
         drop(turn);
         if self.wait {
             let ready = application.wait_until_ready(&services);
-            return interrupts
-                .cancel(self.wait_timeout.limit(ready, "compose ps"))
-                .await;
+            return interrupts.cancel(self.wait_timeout.limit(ready, "compose ps")).await;
         }
         if self.detach {
             return Ok(());
         }
-        let shown = self
-            .foreground
-            .run(&application, &services, since, self.timeout, interrupts);
+        let shown = self.foreground.run(&application, &services, since, self.timeout, interrupts);
         Box::pin(shown).await
     }
 

@@ -17,10 +17,7 @@ use crate::output::object;
 
 /// All volumes of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
-    let listed = connection
-        .volumes()?
-        .list(ListVolumesRequest::default())
-        .await?;
+    let listed = connection.volumes()?.list(ListVolumesRequest::default()).await?;
     Ok(listed.into_inner().volumes)
 }
 
@@ -63,10 +60,7 @@ pub(super) async fn inherit(
         if unnamed.iter().all(|volume| volume.name != name) {
             continue;
         }
-        match mounts
-            .iter_mut()
-            .find(|mount| plain_path(&mount.target) == target)
-        {
+        match mounts.iter_mut().find(|mount| plain_path(&mount.target) == target) {
             Some(mount) if mount.kind == MountKind::Volume && mount.source.is_empty() => {
                 mount.source = name;
             }
@@ -85,10 +79,8 @@ pub(super) async fn inherit(
 /// The paths of the mounts in a container, with the names of those that are volumes.
 async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
     let document = object::described(&mut connection.container(key)?).await?;
-    let mounts = document
-        .mounts
-        .into_iter()
-        .map(|mount| (plain_path(&mount.destination), mount.name));
+    let mounts =
+        document.mounts.into_iter().map(|mount| (plain_path(&mount.destination), mount.name));
     Ok(mounts.collect())
 }
 
@@ -128,20 +120,13 @@ pub(super) async fn remove(
         }
         let user = match users.iter().find(|user| user.mounts.contains(&volume.name)) {
             Some(user) => Some(format!("container {}", user.name)),
-            None => shared
-                .contains(&volume.name)
-                .then(|| "another service".to_owned()),
+            None => shared.contains(&volume.name).then(|| "another service".to_owned()),
         };
         if let Some(user) = user {
-            output::note(format_args!(
-                "Volume {} remains: {user} uses it",
-                volume.name
-            ));
+            output::note(format_args!("Volume {} remains: {user} uses it", volume.name));
             continue;
         }
-        let request = RemoveVolumeRequest {
-            name: volume.name.clone(),
-        };
+        let request = RemoveVolumeRequest { name: volume.name.clone() };
         match connection.volumes()?.remove(request).await {
             Ok(_) => output::note(format_args!("Volume {} removed", volume.name)),
             Err(status) => errors.push(status.into()),

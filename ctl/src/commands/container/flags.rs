@@ -34,11 +34,7 @@ use crate::output;
 )]
 pub(super) struct SpecFlags {
     /// Image, and a command that replaces the image's command
-    #[arg(
-        required = true,
-        trailing_var_arg = true,
-        value_name = "IMAGE [COMMAND] [ARG]"
-    )]
+    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE [COMMAND] [ARG]")]
     words: Vec<String>,
     /// Overwrite the image's entrypoint with a program; empty to use none
     #[arg(long, value_name = "PROGRAM")]
@@ -71,12 +67,7 @@ pub(super) struct SpecFlags {
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     annotation: Vec<(String, String)>,
     /// Parent cgroup for the container, such as tenant.slice
-    #[arg(
-        long,
-        value_name = "PATH",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "PATH", default_value = "", hide_default_value = true)]
     cgroup_parent: String,
     /// Not possible with cgroup version 2
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]

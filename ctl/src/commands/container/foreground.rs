@@ -56,8 +56,5 @@ pub(crate) async fn start(connection: &Connection, id: &str) -> Result<(), Error
 fn not_started(status: &Status) -> Error {
     let code = status.metadata().get(EXIT_CODE_KEY);
     let code = code.and_then(|code| code.to_str().ok()?.parse().ok());
-    Error::Program {
-        code: code.unwrap_or(NOT_EXECUTED),
-        reason: status.message().to_owned(),
-    }
+    Error::Program { code: code.unwrap_or(NOT_EXECUTED), reason: status.message().to_owned() }
 }

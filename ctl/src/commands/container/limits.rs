@@ -158,10 +158,8 @@ mod tests {
 
     #[test]
     fn limits_have_dockers_units() {
-        let cpus = |nano_cpus| UpdateRequest {
-            nano_cpus: Some(nano_cpus),
-            ..UpdateRequest::default()
-        };
+        let cpus =
+            |nano_cpus| UpdateRequest { nano_cpus: Some(nano_cpus), ..UpdateRequest::default() };
         let memory = |memory_bytes: Option<u64>, swap_bytes| UpdateRequest {
             memory_bytes: memory_bytes.map(|memory| memory << 20),
             swap_bytes,
@@ -173,10 +171,7 @@ mod tests {
             ("--cpu-quota 50000", cpus(500_000_000)),
             (
                 "--cpu-quota 2000 --cpu-period 1000",
-                UpdateRequest {
-                    cpu_period_us: Some(1000),
-                    ..cpus(2_000_000_000)
-                },
+                UpdateRequest { cpu_period_us: Some(1000), ..cpus(2_000_000_000) },
             ),
             ("-m 64m", memory(Some(64), None)),
             ("-m 64m --memory-swap 64m", memory(Some(64), Some(0))),

@@ -65,9 +65,7 @@ impl Ps {
             Ok(ls.table(&ls.read(connection, &selection).await?).1)
         };
         let print = |columns: &[Column], rows| ls.print(columns, rows);
-        nodes
-            .list(host, ls.table(&[]).0, ls.size, read, print)
-            .await
+        nodes.list(host, ls.table(&[]).0, ls.size, read, print).await
     }
 }
 
@@ -108,10 +106,7 @@ pub(crate) struct Ls {
 impl Ls {
     /// Adds a filter to those of the user.
     pub(crate) fn with_filter(mut self, key: &str, value: &str) -> Self {
-        self.list.filters.push(Filter {
-            key: key.to_owned(),
-            value: value.to_owned(),
-        });
+        self.list.filters.push(Filter { key: key.to_owned(), value: value.to_owned() });
         self
     }
 
@@ -146,20 +141,14 @@ impl Ls {
         };
         let mut client = connection.local_containers()?;
         let messages = client.list(request).await?.into_inner().containers;
-        let mut containers = messages
-            .into_iter()
-            .map(listed)
-            .collect::<Result<Vec<_>, _>>()?;
+        let mut containers = messages.into_iter().map(listed).collect::<Result<Vec<_>, _>>()?;
         selection.apply(&mut containers)?;
         Ok(containers)
     }
 
     pub(crate) fn table(&self, containers: &[Container]) -> (Vec<Column>, Vec<Row>) {
         let now = Timestamp::now();
-        let rows = containers
-            .iter()
-            .map(|container| self.row(container, now))
-            .collect();
+        let rows = containers.iter().map(|container| self.row(container, now)).collect();
         let mut columns = COLUMNS;
         if self.size {
             columns[COLUMNS.len() - 1] = shown("Size", "SIZE");
@@ -235,11 +224,7 @@ pub(crate) fn state(state: wire::State) -> State {
 fn listed(message: wire::Container) -> Result<Container, Error> {
     Ok(Container {
         state: state(message.state()),
-        ports: message
-            .ports
-            .into_iter()
-            .map(TryInto::try_into)
-            .collect::<Result<_, _>>()?,
+        ports: message.ports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         created: Timestamp(message.created),
         started: Timestamp(message.started),
         finished: Timestamp(message.finished),

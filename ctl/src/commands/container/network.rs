@@ -75,9 +75,7 @@ impl NetworkFlags {
         if networks == [named(&networks[0].network)] && !matches!(first, NetworkMode::Named(_)) {
             return Ok((first, vec![]));
         }
-        let mut modes = networks
-            .iter()
-            .map(|endpoint| NetworkMode::new(&endpoint.network));
+        let mut modes = networks.iter().map(|endpoint| NetworkMode::new(&endpoint.network));
         match modes.find(NetworkMode::is_exclusive) {
             Some(mode) => Err(Error::Usage(format!(
                 "--network {mode} cannot be combined with other networks, addresses or aliases"
@@ -88,18 +86,13 @@ impl NetworkFlags {
 }
 
 fn named(network: &str) -> NetworkEndpoint {
-    NetworkEndpoint {
-        network: network.to_owned(),
-        ..NetworkEndpoint::default()
-    }
+    NetworkEndpoint { network: network.to_owned(), ..NetworkEndpoint::default() }
 }
 
 /// Adds settings of separate flags to those of `--network`.
 fn merge(endpoint: &mut NetworkEndpoint, flags: NetworkEndpoint) -> Result<(), Error> {
     let conflict = |flag: &str| {
-        Error::Usage(format!(
-            "--{flag} cannot be combined with the same setting in --network"
-        ))
+        Error::Usage(format!("--{flag} cannot be combined with the same setting in --network"))
     };
     if !flags.ips.is_empty() {
         if !endpoint.ips.is_empty() {
@@ -135,16 +128,12 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
                 }
                 "link-local-ip" => {
                     let problem = |_| format!("{key} {value:?} is not a valid address");
-                    endpoint
-                        .link_local_ips
-                        .push(value.parse().map_err(problem)?);
+                    endpoint.link_local_ips.push(value.parse().map_err(problem)?);
                 }
                 "driver-opt" => {
                     let problem = || format!("{key} {value:?} must be driver-opt=KEY=VALUE");
                     let (name, setting) = value.split_once('=').ok_or_else(problem)?;
-                    endpoint
-                        .driver_options
-                        .insert(name.to_owned(), setting.to_owned());
+                    endpoint.driver_options.insert(name.to_owned(), setting.to_owned());
                 }
                 "gw-priority" => {
                     let problem = |_| format!("{key} {value:?} is not a whole number");
@@ -198,10 +187,7 @@ mod tests {
     fn attached(name: &str, alias: &str, ip: &str) -> NetworkEndpoint {
         NetworkEndpoint {
             aliases: alias.split_whitespace().map(str::to_owned).collect(),
-            ips: ip
-                .split_whitespace()
-                .map(|ip| ip.parse().unwrap())
-                .collect(),
+            ips: ip.split_whitespace().map(|ip| ip.parse().unwrap()).collect(),
             ..named(name)
         }
     }
@@ -270,10 +256,7 @@ mod tests {
             mode: PublishMode::Host,
             ..PublishedPort::default()
         };
-        let expected = [
-            port(80, 8080, "127.0.0.1", Protocol::Tcp),
-            port(53, 0, "", Protocol::Udp),
-        ];
+        let expected = [port(80, 8080, "127.0.0.1", Protocol::Tcp), port(53, 0, "", Protocol::Udp)];
         assert_eq!(given.ports, expected);
         assert!(given.publish_all);
         assert_eq!(given.exposed_ports, ["90/udp", "91/udp", "99/tcp"]);

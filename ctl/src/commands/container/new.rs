@@ -64,10 +64,8 @@ impl NewFlags {
                 endpoint.network = scopes.key_for_container(&endpoint.network).await?;
             }
         }
-        let request = CreateRequest {
-            name: self.name.unwrap_or_default(),
-            spec: Some((&spec).into()),
-        };
+        let request =
+            CreateRequest { name: self.name.unwrap_or_default(), spec: Some((&spec).into()) };
         let id_file = self.cidfile.map(IdFile::create).transpose()?;
         image.pull_always().await?;
         if self.platform.wanted().is_some() {
@@ -103,12 +101,7 @@ impl Image {
         policy: PullPolicy,
         is_quiet: bool,
     ) -> Result<Self, Error> {
-        Ok(Self {
-            name: name.to_owned(),
-            policy,
-            is_quiet,
-            images: connection.images()?,
-        })
+        Ok(Self { name: name.to_owned(), policy, is_quiet, images: connection.images()? })
     }
 
     /// Creates a container, and downloads the image before if it is missing.
@@ -164,9 +157,7 @@ impl Image {
 
     /// The description of the image, if this node has it.
     pub(crate) async fn inspect(&mut self) -> Result<Option<Value>, Error> {
-        let request = InspectImageRequest {
-            key: self.name.clone(),
-        };
+        let request = InspectImageRequest { key: self.name.clone() };
         match self.images.inspect(request).await {
             Ok(response) => parse(&response.into_inner().json).map(Some),
             Err(status) if status.code() == Code::NotFound => Ok(None),
@@ -185,11 +176,7 @@ struct IdFile {
 impl IdFile {
     fn create(path: PathBuf) -> Result<Self, Error> {
         match File::create_new(&path) {
-            Ok(file) => Ok(Self {
-                path,
-                file,
-                is_written: false,
-            }),
+            Ok(file) => Ok(Self { path, file, is_written: false }),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::Usage(format!(
                 "container ID file {} exists: remove it if its container is no longer needed",
                 path.display()
@@ -201,10 +188,7 @@ impl IdFile {
     fn write(mut self, id: &str) -> Result<(), Error> {
         self.is_written = true;
         let written = self.file.write_all(id.as_bytes());
-        written.map_err(|source| Error::File {
-            path: self.path.clone(),
-            source,
-        })
+        written.map_err(|source| Error::File { path: self.path.clone(), source })
     }
 }
 

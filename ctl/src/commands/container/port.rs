@@ -83,11 +83,7 @@ mod tests {
             "443/tcp": null,
         });
         let ports = docker_wire::json::convert(ports).unwrap();
-        let all = [
-            "53/udp -> 127.0.0.1:5353",
-            "80/tcp -> 0.0.0.0:8080",
-            "80/tcp -> [::]:8080",
-        ];
+        let all = ["53/udp -> 127.0.0.1:5353", "80/tcp -> 0.0.0.0:8080", "80/tcp -> [::]:8080"];
         assert_eq!(lines(&ports, None), all);
         assert_eq!(lines(&ports, Some("80")), ["0.0.0.0:8080", "[::]:8080"]);
         assert_eq!(lines(&ports, Some("53/udp")), ["127.0.0.1:5353"]);

@@ -39,21 +39,19 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
             }
         }
     }
-    let ranges = ranges
-        .into_iter()
-        .flat_map(|((address, protocol), ranges)| {
-            let shown = ranges.into_iter().map(move |(first, last)| {
-                let ports = match first == last {
-                    true => first.to_string(),
-                    false => format!("{first}-{last}"),
-                };
-                match address.as_str() {
-                    "" => format!("{ports}/{protocol}"),
-                    address => format!("{address}:{ports}->{ports}/{protocol}"),
-                }
-            });
-            shown.collect::<Vec<_>>()
+    let ranges = ranges.into_iter().flat_map(|((address, protocol), ranges)| {
+        let shown = ranges.into_iter().map(move |(first, last)| {
+            let ports = match first == last {
+                true => first.to_string(),
+                false => format!("{first}-{last}"),
+            };
+            match address.as_str() {
+                "" => format!("{ports}/{protocol}"),
+                address => format!("{address}:{ports}->{ports}/{protocol}"),
+            }
         });
+        shown.collect::<Vec<_>>()
+    });
     ranges.chain(others).collect::<Vec<_>>().join(", ")
 }
 
@@ -89,30 +87,17 @@ mod tests {
 
     #[test]
     fn consecutive_ports_are_ranges() {
-        let udp = PublishedPort {
-            protocol: Protocol::Udp,
-            ..port(53, 0, "")
-        };
+        let udp = PublishedPort { protocol: Protocol::Udp, ..port(53, 0, "") };
         for (ports, expected) in [
             (vec![], ""),
-            (
-                vec![port(80, 8080, "")],
-                "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp",
-            ),
+            (vec![port(80, 8080, "")], "0.0.0.0:8080->80/tcp, [::]:8080->80/tcp"),
             (
                 vec![port(443, 0, ""), port(80, 8080, "127.0.0.1"), udp],
                 "443/tcp, 53/udp, 127.0.0.1:8080->80/tcp",
             ),
+            (vec![port(82, 0, ""), port(80, 0, ""), port(81, 0, "")], "80-82/tcp"),
             (
-                vec![port(82, 0, ""), port(80, 0, ""), port(81, 0, "")],
-                "80-82/tcp",
-            ),
-            (
-                vec![
-                    port(80, 80, "::1"),
-                    port(81, 81, "::1"),
-                    port(90, 90, "::1"),
-                ],
+                vec![port(80, 80, "::1"), port(81, 81, "::1"), port(90, 90, "::1")],
                 "[::1]:80-81->80-81/tcp, [::1]:90->90/tcp",
             ),
         ] {

@@ -34,20 +34,15 @@ impl Rm {
             false => Otherwise::Fail,
         };
         let connection = host.connect().await?;
-        each(
-            &connection,
-            self.containers,
-            otherwise,
-            async |mut local, key| {
-                let request = RemoveRequest {
-                    key,
-                    force: self.force,
-                    with_volumes: self.volumes,
-                    is_link: self.link,
-                };
-                local.remove(request).await
-            },
-        )
+        each(&connection, self.containers, otherwise, async |mut local, key| {
+            let request = RemoveRequest {
+                key,
+                force: self.force,
+                with_volumes: self.volumes,
+                is_link: self.link,
+            };
+            local.remove(request).await
+        })
         .await
     }
 }

@@ -49,15 +49,10 @@ enum StreamFlag {
 
 impl Run {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        Box::pin(self.execute(host))
-            .await
-            .map_err(|error| match error {
-                Error::Program { .. } | Error::Interrupted(_) | Error::Output(_) => error,
-                error => Error::Program {
-                    code: NOT_EXECUTED,
-                    reason: error.to_string(),
-                },
-            })
+        Box::pin(self.execute(host)).await.map_err(|error| match error {
+            Error::Program { .. } | Error::Interrupted(_) | Error::Output(_) => error,
+            error => Error::Program { code: NOT_EXECUTED, reason: error.to_string() },
+        })
     }
 
     async fn execute(self, host: &Host) -> Result<(), Error> {
@@ -94,10 +89,7 @@ impl Run {
         if !self.detach {
             options.check("omit --tty")?;
         }
-        let outputs = [
-            (StreamFlag::Stdout, Stream::Stdout),
-            (StreamFlag::Stderr, Stream::Stderr),
-        ];
+        let outputs = [(StreamFlag::Stdout, Stream::Stdout), (StreamFlag::Stderr, Stream::Stderr)];
         let hidden = outputs.into_iter().filter(|(flag, _)| !is_attached(*flag));
         Ok((options, hidden.map(|(_, stream)| stream).collect()))
     }

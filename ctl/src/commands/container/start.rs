@@ -35,12 +35,9 @@ impl Start {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if !self.attach && !self.interactive {
-            return each(
-                &connection,
-                self.containers,
-                Otherwise::Fail,
-                async |mut local, key| local.start(StartRequest { key }).await,
-            )
+            return each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
+                local.start(StartRequest { key }).await
+            })
             .await;
         }
         let [id] = &self.containers[..] else {

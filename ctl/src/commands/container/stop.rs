@@ -60,19 +60,14 @@ impl Stop {
         let (connection, flags) = (host.connect().await?, self.flags);
         let signal = flags.signal.as_deref().map(signal).transpose()?;
         let otherwise = Otherwise::StopTask(signal, flags.timeout);
-        each(
-            &connection,
-            self.containers,
-            otherwise,
-            async |mut local, key| {
-                let request = StopRequest {
-                    key,
-                    grace_period: flags.nanos(),
-                    signal: flags.signal.clone().unwrap_or_default(),
-                };
-                local.stop(request).await
-            },
-        )
+        each(&connection, self.containers, otherwise, async |mut local, key| {
+            let request = StopRequest {
+                key,
+                grace_period: flags.nanos(),
+                signal: flags.signal.clone().unwrap_or_default(),
+            };
+            local.stop(request).await
+        })
         .await
     }
 }
@@ -80,19 +75,14 @@ impl Stop {
 impl Restart {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let (connection, flags) = (host.connect().await?, self.flags);
-        each(
-            &connection,
-            self.containers,
-            Otherwise::Fail,
-            async |mut local, key| {
-                let request = RestartRequest {
-                    key,
-                    grace_period: flags.nanos(),
-                    signal: flags.signal.clone().unwrap_or_default(),
-                };
-                local.restart(request).await
-            },
-        )
+        each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
+            let request = RestartRequest {
+                key,
+                grace_period: flags.nanos(),
+                signal: flags.signal.clone().unwrap_or_default(),
+            };
+            local.restart(request).await
+        })
         .await
     }
 }

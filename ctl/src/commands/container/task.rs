@@ -68,9 +68,7 @@ impl TaskContainer {
     /// Sends a signal to its program. Waits for the end after SIGKILL.
     pub(super) async fn kill(&mut self, signal: Signal) -> Result<(), Error> {
         self.check_is_no_service()?;
-        let request = KillRequest {
-            signal: signal.number(),
-        };
+        let request = KillRequest { signal: signal.number() };
         match self.containers.kill(request).await {
             Err(status) if is_unknown_rpc(&status) => {}
             killed => return Ok(killed.map(drop)?),

@@ -40,18 +40,10 @@ impl Update {
             return Err(Error::Usage(problem.to_owned()));
         }
         let connection = host.connect().await?;
-        each(
-            &connection,
-            self.containers,
-            Otherwise::Fail,
-            async |mut local, key| {
-                let request = UpdateRequest {
-                    key,
-                    ..request.clone()
-                };
-                local.update(request).await
-            },
-        )
+        each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
+            let request = UpdateRequest { key, ..request.clone() };
+            local.update(request).await
+        })
         .await
     }
 }

@@ -107,9 +107,7 @@ impl<Id: ContentKind> Command<Id> {
 
 /// A text of the help for secrets or for configs.
 fn text<Id: ContentKind>(template: &str) -> String {
-    template
-        .replace("{kind}", Id::COMMAND)
-        .replace("{name}", Id::EXAMPLE)
+    template.replace("{kind}", Id::COMMAND).replace("{name}", Id::EXAMPLE)
 }
 
 #[derive(Args, Debug)]

@@ -57,15 +57,12 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
             file_key = Some(key);
         }
     }
-    let source = source
-        .filter(|name| !name.is_empty())
-        .ok_or_else(|| "source is required".to_owned())?;
+    let source =
+        source.filter(|name| !name.is_empty()).ok_or_else(|| "source is required".to_owned())?;
     let target = match (env, file_key) {
         (Some(name), None) => ReferenceTarget::Env(name),
         (Some(_), Some(key)) => {
-            return Err(format!(
-                "{key} cannot be used with env: it applies only to files"
-            ));
+            return Err(format!("{key} cannot be used with env: it applies only to files"));
         }
         (None, _) => {
             if found.name.is_empty() {
@@ -78,12 +75,7 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
 }
 
 fn file(name: String) -> FileTarget {
-    FileTarget {
-        name,
-        uid: "0".to_owned(),
-        gid: "0".to_owned(),
-        mode: MODE_DEFAULT,
-    }
+    FileTarget { name, uid: "0".to_owned(), gid: "0".to_owned(), mode: MODE_DEFAULT }
 }
 
 /// References to add to a service and to remove from it.
@@ -106,10 +98,7 @@ impl Changes {
         let mut changes = Self::default();
         for Reference { source, target } in secrets {
             let key = source.clone();
-            let found = control
-                .get_secret(GetSecretRequest { key })
-                .await?
-                .into_inner();
+            let found = control.get_secret(GetSecretRequest { key }).await?.into_inner();
             let secret = types::Secret::try_from(found.secret.unwrap_or_default())?;
             changes.add_secrets.push(SecretReference {
                 secret_id: secret.id,
@@ -120,10 +109,7 @@ impl Changes {
         }
         for Reference { source, target } in configs {
             let key = source.clone();
-            let found = control
-                .get_config(GetConfigRequest { key })
-                .await?
-                .into_inner();
+            let found = control.get_config(GetConfigRequest { key }).await?.into_inner();
             let config = types::Config::try_from(found.config.unwrap_or_default())?;
             changes.add_configs.push(ConfigReference {
                 config_id: config.id,
@@ -149,19 +135,13 @@ impl Changes {
         let matches = |removed: &String, name: &str, id: &str| removed == name || removed == id;
         secrets.retain(|secret| {
             let id = secret.secret_id.to_string();
-            !self
-                .rm_secrets
-                .iter()
-                .any(|removed| matches(removed, &secret.secret_name, &id))
+            !self.rm_secrets.iter().any(|removed| matches(removed, &secret.secret_name, &id))
         });
         secrets.extend(self.add_secrets.iter().cloned());
         let mut configs = container.configs.clone();
         configs.retain(|config| {
             let id = config.config_id.to_string();
-            !self
-                .rm_configs
-                .iter()
-                .any(|removed| matches(removed, &config.config_name, &id))
+            !self.rm_configs.iter().any(|removed| matches(removed, &config.config_name, &id))
         });
         configs.extend(self.add_configs.iter().cloned());
         let container = &mut std::sync::Arc::make_mut(&mut spec.task).container;
@@ -181,12 +161,8 @@ mod tests {
         assert_eq!(short.target, ReferenceTarget::File(file("db.pw".into())));
         assert_eq!(reference("source=db.pw").unwrap(), short);
         let long = reference("source=db,target=/etc/pw,uid=33,gid=34,mode=0440").unwrap();
-        let expected = FileTarget {
-            name: "/etc/pw".into(),
-            uid: "33".into(),
-            gid: "34".into(),
-            mode: 0o440,
-        };
+        let expected =
+            FileTarget { name: "/etc/pw".into(), uid: "33".into(), gid: "34".into(), mode: 0o440 };
         assert_eq!(long.target, ReferenceTarget::File(expected));
         let env = reference("src=db,env=DB_PASSWORD").unwrap();
         assert_eq!(env.target, ReferenceTarget::Env("DB_PASSWORD".into()));

@@ -33,10 +33,7 @@ pub(super) fn open(path: &Path, follow_link: bool) -> Result<Node, Error> {
             .map_err(Into::into)
             .and_then(Node::new),
     };
-    node.map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })
+    node.map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
 /// Finds out what exists at the destination of a copy.
@@ -58,9 +55,7 @@ pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
             return Err(Error::Failed(format!("{given}: not a directory")));
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let parent = found
-                .parent()
-                .filter(|parent| !parent.as_os_str().is_empty());
+            let parent = found.parent().filter(|parent| !parent.as_os_str().is_empty());
             if let Some(parent) = parent.filter(|parent| !parent.exists()) {
                 return Err(Error::Failed(format!(
                     "invalid output path: directory {parent:?} does not exist"
@@ -69,10 +64,7 @@ pub(super) fn destination(path: &Path) -> Result<Destination, Error> {
             Existing::Missing
         }
         Err(source) => {
-            return Err(Error::File {
-                path: path.to_owned(),
-                source,
-            });
+            return Err(Error::File { path: path.to_owned(), source });
         }
     };
     let Some(found) = found.to_str() else {
@@ -103,11 +95,7 @@ mod tests {
         let path = |name: &str| dir.path().join(name);
         std::fs::create_dir(path("dir")).unwrap();
         std::fs::write(path("file"), "").unwrap();
-        for (link, to) in [
-            ("to-file", "file"),
-            ("to-dir", "dir"),
-            ("dangling", "dir/new"),
-        ] {
+        for (link, to) in [("to-file", "file"), ("to-dir", "dir"), ("dangling", "dir/new")] {
             symlink(to, path(link)).unwrap();
         }
         for (name, existing, found) in [
@@ -120,11 +108,7 @@ mod tests {
         ] {
             let destination = destination(&path(name)).unwrap();
             let found = path(found).to_str().unwrap().to_owned();
-            assert_eq!(
-                (destination.existing, destination.path),
-                (existing, found),
-                "{name}"
-            );
+            assert_eq!((destination.existing, destination.path), (existing, found), "{name}");
             assert_eq!(destination.is_marked, name.ends_with('/'));
         }
         for (name, expected) in [

@@ -39,10 +39,7 @@ impl Location {
                     let problem = format!("{key}: the path can not be empty: use {key}:/");
                     return Err(Error::Usage(problem));
                 }
-                Ok(Self::Container {
-                    key: key.to_owned(),
-                    path: path.to_owned(),
-                })
+                Ok(Self::Container { key: key.to_owned(), path: path.to_owned() })
             }
         }
     }
@@ -87,11 +84,7 @@ mod tests {
             ("web:", None),
             ("", None),
         ] {
-            assert_eq!(
-                Location::parse(text.as_ref(), "it").ok(),
-                expected,
-                "{text}"
-            );
+            assert_eq!(Location::parse(text.as_ref(), "it").ok(), expected, "{text}");
         }
     }
 }

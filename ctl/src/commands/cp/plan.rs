@@ -19,12 +19,8 @@ impl Copied {
     pub(super) fn new(is_directory: bool, path: &str) -> Self {
         match (is_directory, base_name(path)) {
             (true, None) => Self::DirectoryContent,
-            (true, Some(name)) => Self::Directory {
-                name: name.to_owned(),
-            },
-            (false, name) => Self::File {
-                name: name.unwrap_or(path).to_owned(),
-            },
+            (true, Some(name)) => Self::Directory { name: name.to_owned() },
+            (false, name) => Self::File { name: name.unwrap_or(path).to_owned() },
         }
     }
 
@@ -60,11 +56,7 @@ pub(super) struct Destination {
 impl Destination {
     /// `given` is the path of the user.
     pub(super) fn new(existing: Existing, path: String, given: &str) -> Self {
-        Self {
-            existing,
-            path,
-            is_marked: given.ends_with('/') || given.ends_with("/."),
-        }
+        Self { existing, path, is_marked: given.ends_with('/') || given.ends_with("/.") }
     }
 
     /// Standard output.
@@ -101,19 +93,13 @@ pub(super) fn plan(source: &Copied, destination: &Destination) -> Result<Target,
         }
         (Existing::File | Existing::Missing, _) => {}
     }
-    let trimmed = path
-        .trim_end_matches('/')
-        .trim_end_matches("/.")
-        .trim_end_matches('/');
+    let trimmed = path.trim_end_matches('/').trim_end_matches("/.").trim_end_matches('/');
     let (directory, name) = match trimmed.rsplit_once('/') {
         Some(("", name)) => ("/", name),
         Some(parts) => parts,
         None => (".", trimmed),
     };
-    Ok(Target {
-        directory: directory.to_owned(),
-        name: name.to_owned(),
-    })
+    Ok(Target { directory: directory.to_owned(), name: name.to_owned() })
 }
 
 #[cfg(test)]
@@ -124,13 +110,8 @@ mod tests {
     #[test]
     fn targets_are_those_of_docker() {
         use Existing::{Directory, File, Missing};
-        let sources = [
-            (false, "/s/f"),
-            (true, "/s/d"),
-            (true, "/s/d/"),
-            (true, "/s/d/."),
-            (true, "/"),
-        ];
+        let sources =
+            [(false, "/s/f"), (true, "/s/d"), (true, "/s/d/"), (true, "/s/d/."), (true, "/")];
         for (existing, path, expected) in [
             (Missing, "/t/x", [Ok(("/t", "x")); 5]),
             (Missing, "x", [Ok((".", "x")); 5]),
@@ -192,11 +173,9 @@ mod tests {
 
     #[test]
     fn archives_need_a_directory() {
-        for (existing, is_possible) in [
-            (Existing::Directory, true),
-            (Existing::File, false),
-            (Existing::Missing, false),
-        ] {
+        for (existing, is_possible) in
+            [(Existing::Directory, true), (Existing::File, false), (Existing::Missing, false)]
+        {
             let destination = Destination::new(existing, "/x".to_owned(), "/x");
             assert_eq!(plan(&Copied::Archive, &destination).is_ok(), is_possible);
         }

@@ -24,31 +24,16 @@ const ARCHIVE: &str = "the copy";
 /// The source of a copy. `name` is that of the file or directory in the archive.
 pub(super) enum Source {
     Stdin,
-    Local {
-        file: Node,
-        name: String,
-    },
-    Container {
-        client: Containers,
-        path: String,
-        follow_link: bool,
-        name: String,
-    },
+    Local { file: Node, name: String },
+    Container { client: Containers, path: String, follow_link: bool, name: String },
 }
 
 /// The destination of a copy: an existing directory, or standard output.
 #[expect(clippy::large_enum_variant, reason = "a command has only one")]
 pub(super) enum Sink {
     Stdout,
-    Local {
-        directory: PathBuf,
-        keep_owners: bool,
-    },
-    Container {
-        client: Containers,
-        path: String,
-        keep_owners: bool,
-    },
+    Local { directory: PathBuf, keep_owners: bool },
+    Container { client: Containers, path: String, keep_owners: bool },
 }
 
 /// Reads the source until the user interrupts the copy.
@@ -91,17 +76,8 @@ impl Source {
                     packed => packed.map_err(|error| Error::Failed(error.to_string())),
                 }
             }
-            Self::Container {
-                mut client,
-                path,
-                follow_link,
-                name,
-            } => {
-                let request = ReadFilesRequest {
-                    path,
-                    follow_link,
-                    name,
-                };
+            Self::Container { mut client, path, follow_link, name } => {
+                let request = ReadFilesRequest { path, follow_link, name };
                 let mut responses = client.read_files(request).await?.into_inner();
                 while let Some(response) = responses.message().await? {
                     if !feed.send(response.data).await {
@@ -123,10 +99,7 @@ impl Sink {
                 }
                 Ok(())
             }
-            Self::Local {
-                directory,
-                keep_owners,
-            } => {
+            Self::Local { directory, keep_owners } => {
                 let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
                 let root = openat(CWD, &directory, flags, Mode::empty());
                 let root = root.map_err(|errno| Error::File {
@@ -142,17 +115,9 @@ impl Sink {
                 let extracted = blocking(extract).await?;
                 extracted.map_err(|error| Error::Failed(failure::chain(&error)))
             }
-            Self::Container {
-                mut client,
-                path,
-                keep_owners,
-            } => {
-                let options = WriteFilesOptions {
-                    path,
-                    keep_owners,
-                    keep_kinds: true,
-                    owner: String::new(),
-                };
+            Self::Container { mut client, path, keep_owners } => {
+                let options =
+                    WriteFilesOptions { path, keep_owners, keep_kinds: true, owner: String::new() };
                 let message = |part| WriteFilesRequest { part: Some(part) };
                 let data = ReceiverStream::new(chunks.receiver).map(Part::Data);
                 let parts = tokio_stream::once(Part::Options(options)).chain(data);

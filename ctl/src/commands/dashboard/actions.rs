@@ -25,20 +25,10 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
             let update = spec_update(action, &change);
-            Box::pin(update_spec::plan(
-                connection,
-                name,
-                &update,
-                ImageFlags::default(),
-            ))
-            .await?
+            Box::pin(update_spec::plan(connection, name, &update, ImageFlags::default())).await?
         }
         Verb::RollBackStack => {
-            control
-                .rollback_stack(stack_rollback(action, true))
-                .await?
-                .into_inner()
-                .plan
+            control.rollback_stack(stack_rollback(action, true)).await?.into_inner().plan
         }
         Verb::Drain | Verb::Activate => {
             node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await?
@@ -47,10 +37,9 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
         Verb::RunJob => {
             let spec = update_spec::read(connection, name).await?.spec;
             let tasks = match spec.mode {
-                ServiceMode::ReplicatedJob {
-                    max_concurrent,
-                    total_completions,
-                } => format!("{total_completions} in total, {max_concurrent} at a time"),
+                ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+                    format!("{total_completions} in total, {max_concurrent} at a time")
+                }
                 _ => "one on each suitable node".to_owned(),
             };
             return Ok(described("run of job", name, "Tasks", None, tasks));
@@ -69,10 +58,7 @@ pub(super) async fn apply(
     data: Vec<u8>,
 ) -> Result<(), Error> {
     let (mut control, name) = (connection.control(), &action.name);
-    let spec = ContentSpec {
-        name: name.clone(),
-        ..ContentSpec::default()
-    };
+    let spec = ContentSpec { name: name.clone(), ..ContentSpec::default() };
     match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
@@ -85,19 +71,14 @@ pub(super) async fn apply(
             .await?;
         }
         Verb::RollBackStack => {
-            control
-                .rollback_stack(stack_rollback(action, false))
-                .await?;
+            control.rollback_stack(stack_rollback(action, false)).await?;
         }
         Verb::Drain | Verb::Activate => {
             node::update_spec::change(connection, name, |spec| change_node(action, spec)).await?;
         }
         Verb::Promote => {
             control
-                .promote(PromoteRequest {
-                    of: Some(Of::Service(name.clone())),
-                    all: false,
-                })
+                .promote(PromoteRequest { of: Some(Of::Service(name.clone())), all: false })
                 .await?;
         }
         Verb::RunJob => {
@@ -106,19 +87,11 @@ pub(super) async fn apply(
         Verb::CreateSecret => {
             let sealed = secret::seal(connection, name, Some(data)).await?;
             control
-                .create_secret(CreateSecretRequest {
-                    spec: Some((&spec).into()),
-                    sealed,
-                })
+                .create_secret(CreateSecretRequest { spec: Some((&spec).into()), sealed })
                 .await?;
         }
         Verb::CreateConfig => {
-            control
-                .create_config(CreateConfigRequest {
-                    spec: Some((&spec).into()),
-                    data,
-                })
-                .await?;
+            control.create_config(CreateConfigRequest { spec: Some((&spec).into()), data }).await?;
         }
         Verb::UpdateSecret => add_version::<SecretId>(connection, name, data).await?,
         Verb::UpdateConfig => add_version::<ConfigId>(connection, name, data).await?,
@@ -131,9 +104,7 @@ fn spec_update<'a>(
     change: &'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>,
 ) -> SpecUpdate<'a> {
     match action.verb {
-        Verb::RollBack => action
-            .number
-            .map_or(SpecUpdate::Previous, SpecUpdate::Deployment),
+        Verb::RollBack => action.number.map_or(SpecUpdate::Previous, SpecUpdate::Deployment),
         _ => SpecUpdate::Change(change),
     }
 }
@@ -147,20 +118,13 @@ fn change_service(action: &Action, spec: &mut ServiceSpec) -> Result<(), Error> 
 }
 
 fn change_node(action: &Action, spec: &mut NodeSpec) -> Result<(), Error> {
-    spec.availability = if action.verb == Verb::Drain {
-        Availability::Drain
-    } else {
-        Availability::Active
-    };
+    spec.availability =
+        if action.verb == Verb::Drain { Availability::Drain } else { Availability::Active };
     Ok(())
 }
 
 fn stack_rollback(action: &Action, dry_run: bool) -> RollbackStackRequest {
-    RollbackStackRequest {
-        name: action.name.clone(),
-        dry_run,
-        to: action.number,
-    }
+    RollbackStackRequest { name: action.name.clone(), dry_run, to: action.number }
 }
 
 /// The plan of a request for which managers have none.
@@ -168,72 +132,39 @@ fn described(kind: &str, name: &str, field: &str, old: Option<String>, new: Stri
     let object = ObjectPlan {
         kind: kind.to_owned(),
         name: name.to_owned(),
-        effect: if old.is_some() {
-            ObjectEffect::Update
-        } else {
-            ObjectEffect::Create
-        },
-        fields: vec![FieldChange {
-            field: field.to_owned(),
-            old,
-            new: Some(new),
-        }],
+        effect: if old.is_some() { ObjectEffect::Update } else { ObjectEffect::Create },
+        fields: vec![FieldChange { field: field.to_owned(), old, new: Some(new) }],
     };
-    ChangePlan {
-        objects: vec![object],
-        ..ChangePlan::default()
-    }
+    ChangePlan { objects: vec![object], ..ChangePlan::default() }
 }
 
 fn promotion(service: &Service) -> Result<ChangePlan, Error> {
     let (name, steps) = (&service.spec.name, service.spec.update_steps());
-    let next = service
-        .promoted(false, Timestamp::now())
-        .and_then(|it| it.trial);
+    let next = service.promoted(false, Timestamp::now()).and_then(|it| it.trial);
     let next = next.ok_or_else(|| {
         Error::Failed(format!("service {name} has not reached a step of a trial"))
     })?;
     let passed = usize::from(next.passed_steps);
-    let new = steps
-        .get(passed)
-        .map_or("passed; all other tasks are updated".to_owned(), |step| {
-            format!(
-                "step {}/{}: {}{}%",
-                passed + 1,
-                steps.len(),
-                if step.shadow > 0 { "shadow-" } else { "" },
-                step.share.max(step.shadow)
-            )
-        });
-    Ok(described(
-        "service",
-        name,
-        "Trial",
-        service.trial_position(),
-        new,
-    ))
+    let new = steps.get(passed).map_or("passed; all other tasks are updated".to_owned(), |step| {
+        format!(
+            "step {}/{}: {}{}%",
+            passed + 1,
+            steps.len(),
+            if step.shadow > 0 { "shadow-" } else { "" },
+            step.share.max(step.shadow)
+        )
+    });
+    Ok(described("service", name, "Trial", service.trial_position(), new))
 }
 
 async fn first_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
-    if Id::get(connection, name)
-        .await
-        .is_ok_and(|it| it.spec.name == name)
-    {
-        return Err(Error::Failed(format!(
-            "{} {name} already exists",
-            Id::COMMAND
-        )));
+    if Id::get(connection, name).await.is_ok_and(|it| it.spec.name == name) {
+        return Err(Error::Failed(format!("{} {name} already exists", Id::COMMAND)));
     }
-    Ok(described(
-        Id::COMMAND,
-        name,
-        "Version",
-        None,
-        "1".to_owned(),
-    ))
+    Ok(described(Id::COMMAND, name, "Version", None, "1".to_owned()))
 }
 
 async fn next_version<Id: ContentKind>(
@@ -248,12 +179,10 @@ async fn next_version<Id: ContentKind>(
         Some(found.newest().to_string()),
         (found.newest() + 1).to_string(),
     );
-    plan.warnings.push(
-        match &content::users(connection, found.id.into()).await?[..] {
-            [] => "No task restarts.".to_owned(),
-            names => format!("This will restart the tasks of: {}.", names.join(", ")),
-        },
-    );
+    plan.warnings.push(match &content::users(connection, found.id.into()).await?[..] {
+        [] => "No task restarts.".to_owned(),
+        names => format!("This will restart the tasks of: {}.", names.join(", ")),
+    });
     Ok(plan)
 }
 
@@ -263,7 +192,5 @@ async fn add_version<Id: ContentKind>(
     data: Vec<u8>,
 ) -> Result<(), Error> {
     let found = Id::get(connection, name).await?;
-    Id::update(connection, &found, Some(data), None)
-        .await
-        .map(drop)
+    Id::update(connection, &found, Some(data), None).await.map(drop)
 }

@@ -65,9 +65,7 @@ impl Client {
         let items = response
             .into_inner()
             .map(move |it| it.map(item).map_err(|it| Error::from(it).to_string()));
-        items
-            .take_until(self.streams.borrow().token().clone().cancelled_owned())
-            .boxed_local()
+        items.take_until(self.streams.borrow().token().clone().cancelled_owned()).boxed_local()
     }
 }
 
@@ -96,14 +94,9 @@ impl Backend for Client {
             };
             self.is_broken.set(false);
             self.is_manager.set(response.is_some());
-            let age = response.as_ref().and_then(|it| {
-                it.metadata()
-                    .get(proto::AGE_KEY)?
-                    .to_str()
-                    .ok()?
-                    .parse()
-                    .ok()
-            });
+            let age = response
+                .as_ref()
+                .and_then(|it| it.metadata().get(proto::AGE_KEY)?.to_str().ok()?.parse().ok());
             Ok(Pulse {
                 version: response.map_or(0, |it| it.get_ref().state_version),
                 warning: age.map(|it| stale::warning(Duration::from_millis(it))),
@@ -114,12 +107,8 @@ impl Backend for Client {
     fn snapshot(&self) -> Call<'_, Snapshot> {
         // The pulse has just asked the quorum.
         self.call(async |connection| {
-            Box::pin(snapshot::read(
-                &self.host,
-                &connection.with_stale(),
-                self.is_manager.get(),
-            ))
-            .await
+            Box::pin(snapshot::read(&self.host, &connection.with_stale(), self.is_manager.get()))
+                .await
         })
     }
 
@@ -141,16 +130,9 @@ impl Backend for Client {
                     .into_inner()
                     .volumes;
             }
-            let request = ListRequest {
-                all: true,
-                ..ListRequest::default()
-            };
-            machine.containers = connection
-                .local_containers()?
-                .list(request)
-                .await?
-                .into_inner()
-                .containers;
+            let request = ListRequest { all: true, ..ListRequest::default() };
+            machine.containers =
+                connection.local_containers()?.list(request).await?.into_inner().containers;
             Ok(machine)
         })
     }
@@ -160,10 +142,7 @@ impl Backend for Client {
             let is_service = matches!(of, Of::Service(_));
             let views = history::deployments(&connection, of).await?.into_iter();
             Ok(views
-                .map(|view| Deployment {
-                    summary: history::summary(&view, is_service),
-                    view,
-                })
+                .map(|view| Deployment { summary: history::summary(&view, is_service), view })
                 .collect())
         })
     }
@@ -191,17 +170,11 @@ impl Backend for Client {
         self.call(async move |connection| {
             Ok(match source {
                 LogSource::Services(keys) => self.feed(
-                    connection
-                        .control()
-                        .service_logs(ServiceLogsRequest { keys, options })
-                        .await?,
+                    connection.control().service_logs(ServiceLogsRequest { keys, options }).await?,
                     |it| it.lines,
                 ),
                 LogSource::Container(key) => self.feed(
-                    connection
-                        .container(&key)?
-                        .read_logs(ReadLogsRequest { options })
-                        .await?,
+                    connection.container(&key)?.read_logs(ReadLogsRequest { options }).await?,
                     |it| it.lines,
                 ),
             })
@@ -227,11 +200,7 @@ impl Backend for Client {
                 false => connection.events().watch(request).await?,
             };
             Ok(self.feed(batches, |batch| {
-                batch
-                    .events
-                    .iter()
-                    .filter_map(|it| decode_event(it).ok())
-                    .collect()
+                batch.events.iter().filter_map(|it| decode_event(it).ok()).collect()
             }))
         })
     }

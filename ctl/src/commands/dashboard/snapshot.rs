@@ -56,40 +56,20 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
         ConfigId::list(connection, vec![]),
     )?;
     (swarm.secrets, swarm.configs, swarm.proxies) = (secrets, configs, route::addresses(&routes));
-    swarm.tasks = tasks
-        .into_inner()
-        .tasks
-        .into_iter()
-        .map(Task::try_from)
-        .collect::<Result<_, _>>()?;
-    for view in networks
-        .into_inner()
-        .networks
-        .into_iter()
-        .filter(|it| !it.predefined)
-    {
-        swarm
-            .networks
-            .push(view.network.unwrap_or_default().try_into()?);
+    swarm.tasks =
+        tasks.into_inner().tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?;
+    for view in networks.into_inner().networks.into_iter().filter(|it| !it.predefined) {
+        swarm.networks.push(view.network.unwrap_or_default().try_into()?);
     }
     for view in services.into_inner().services {
-        swarm
-            .services
-            .push(Box::pin(service(connection, view)).await?);
+        swarm.services.push(Box::pin(service(connection, view)).await?);
     }
     let mut reached = vec![];
     for view in nodes.into_inner().nodes {
         let node = Node::try_from(view.node.unwrap_or_default())?;
         reached.push((node.clone(), view.leader || view.reachable));
         let has_proxy = routes.proxies.iter().any(|it| it.addr == node.status.addr);
-        swarm.nodes.insert(
-            node.id,
-            NodeView {
-                node,
-                is_leader: view.leader,
-                has_proxy,
-            },
-        );
+        swarm.nodes.insert(node.id, NodeView { node, is_leader: view.leader, has_proxy });
     }
     swarm
         .findings
@@ -108,15 +88,10 @@ async fn service(connection: &Connection, view: wire::ServiceView) -> Result<Ser
     let (service, mut updated) = (Service::try_from(view.service.unwrap_or_default())?, 0);
     // It may just have been removed.
     if service.update_status.as_ref().is_some_and(|it| {
-        !matches!(
-            it.state,
-            UpdateState::Completed | UpdateState::RollbackCompleted
-        )
+        !matches!(it.state, UpdateState::Completed | UpdateState::RollbackCompleted)
     }) && let Ok(watch) = connection
         .control()
-        .watch_service(WatchServiceRequest {
-            key: service.id.to_string(),
-        })
+        .watch_service(WatchServiceRequest { key: service.id.to_string() })
         .await
         && let Some(progress) = watch.into_inner().message().await?
     {

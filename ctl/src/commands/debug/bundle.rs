@@ -36,19 +36,11 @@ impl Bundle {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let bundle = collect(&connection).await?;
-        let failed = |source| Error::File {
-            path: self.file.clone(),
-            source,
-        };
+        let failed = |source| Error::File { path: self.file.clone(), source };
         let mut options = OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&self.file)
-            .map_err(failed)?;
-        file.write_all(format!("{bundle:#}\n").as_bytes())
-            .map_err(failed)?;
+        let mut file =
+            options.write(true).create_new(true).mode(0o600).open(&self.file).map_err(failed)?;
+        file.write_all(format!("{bundle:#}\n").as_bytes()).map_err(failed)?;
         Ok(output::line(format!("Written to {}", self.file.display()))?)
     }
 }
@@ -85,13 +77,8 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
 
 async fn cluster(connection: &Connection) -> Result<Value, Error> {
     let mut control = connection.control();
-    let nodes = control
-        .list_nodes(ListNodesRequest::default())
-        .await?
-        .into_inner();
-    let services = control
-        .list_services(ListServicesRequest::default())
-        .await?;
+    let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_inner();
+    let services = control.list_services(ListServicesRequest::default()).await?;
     let tasks = control.list_tasks(ListTasksRequest::default()).await?;
     let nodes = nodes.nodes.into_iter().map(|view| {
         let reachable = view.leader || view.reachable;
@@ -99,10 +86,7 @@ async fn cluster(connection: &Connection) -> Result<Value, Error> {
     });
     let services = services.into_inner().services.into_iter().map(|view| {
         let counts = (view.running_tasks, view.desired_tasks);
-        Ok(service(
-            &view.service.unwrap_or_default().try_into()?,
-            counts,
-        ))
+        Ok(service(&view.service.unwrap_or_default().try_into()?, counts))
     });
     let tasks = tasks.into_inner().tasks.into_iter();
     let tasks = tasks.map(|it| Ok(task(&it.try_into()?)));

@@ -37,10 +37,7 @@ pub(super) async fn read(socket: &Path) -> Result<Objects, Error> {
         Value::Array(objects) => Ok(objects),
         _ => Err(failed(path, &"the response is not a list")),
     };
-    let mut objects = Objects {
-        networks: list("/networks").await?,
-        ..Objects::default()
-    };
+    let mut objects = Objects { networks: list("/networks").await?, ..Objects::default() };
     let swarm = &fetch("/info").await?["Swarm"];
     if swarm["ControlAvailable"] == true {
         objects.services = list("/services").await?;
@@ -68,9 +65,6 @@ async fn get(socket: &Path, path: &str) -> io::Result<Value> {
     let (head, body) = parts.ok_or_else(|| io::Error::other("the response is not HTTP"))?;
     match head.split(' ').nth(1).unwrap_or_default() {
         "200" => Ok(serde_json::from_str(body)?),
-        status => Err(io::Error::other(format!(
-            "{status:.3} {:.300}",
-            body.trim()
-        ))),
+        status => Err(io::Error::other(format!("{status:.3} {:.300}", body.trim()))),
     }
 }

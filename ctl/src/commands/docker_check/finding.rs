@@ -33,11 +33,6 @@ impl Finding {
         name: &str,
         (verdict, details): (Verdict, String),
     ) -> Self {
-        Self {
-            kind,
-            name: name.to_owned(),
-            verdict,
-            details,
-        }
+        Self { kind, name: name.to_owned(), verdict, details }
     }
 }

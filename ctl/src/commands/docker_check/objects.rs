@@ -36,9 +36,7 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
         .collect();
     let results = run_swarmd(specs.iter().map(|it| &it.2).collect()).await;
     let results = results.map_err(|error| {
-        Error::Failed(format!(
-            "failed to run swarmd, which must be next to swarmctl: {error}"
-        ))
+        Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
     })?;
     let mut findings = vec![];
     for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
@@ -90,9 +88,7 @@ fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
         let worst = worst.unwrap_or(Verdict::Same);
         let causes = members.iter();
         let causes = causes.filter(|it| it.verdict == worst && worst != Verdict::Same);
-        let causes: Vec<_> = causes
-            .map(|it| format!("{} {}", it.kind, it.name))
-            .collect();
+        let causes: Vec<_> = causes.map(|it| format!("{} {}", it.kind, it.name)).collect();
         Finding::new("stack", stack, (worst, causes.join(", ")))
     });
     stacks.collect()

@@ -12,10 +12,7 @@ use crate::error::Error;
 pub(super) fn check_file(path: &Path) -> Result<Vec<Finding>, Error> {
     std::fs::File::open(path)
         .and_then(check)
-        .map_err(|source| Error::File {
-            path: path.to_owned(),
-            source,
-        })
+        .map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
 fn check(file: impl std::io::Read) -> std::io::Result<Vec<Finding>> {
@@ -45,15 +42,9 @@ fn log(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String)
     let options = options.filter(|_| !is_driver).into_iter().flatten();
     let driver = LogDriver {
         name: all.get("log-driver").map_or("json-file".to_owned(), plain),
-        options: options
-            .map(|(key, value)| (key.clone(), plain(value)))
-            .collect(),
+        options: options.map(|(key, value)| (key.clone(), plain(value))).collect(),
     };
-    let option = if is_driver {
-        "--log-driver"
-    } else {
-        "--log-opt"
-    };
+    let option = if is_driver { "--log-driver" } else { "--log-opt" };
     match driver.parse() {
         Ok(_) => (Verdict::Same, command(option, value)),
         Err(problem) => (Verdict::Refused, problem.to_string()),
@@ -63,10 +54,8 @@ fn log(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String)
 /// The command line with this value of an option; empty for the default.
 fn command(option: &str, value: &Value) -> String {
     let values = daemon_json::values(value).into_iter();
-    let words: Vec<String> = values
-        .flat_map(|value| [Some(option.to_owned()), value])
-        .flatten()
-        .collect();
+    let words: Vec<String> =
+        values.flat_map(|value| [Some(option.to_owned()), value]).flatten().collect();
     match words.is_empty() {
         true => String::new(),
         false => format!("swarmd {}", words.join(" ")),
@@ -86,27 +75,11 @@ mod tests {
                 Verdict::Same,
                 "swarmd --engine-label a=1 --engine-label b=2",
             ),
-            (
-                r#""log-opts": {"max-size": "1m"}"#,
-                Verdict::Same,
-                "swarmd --log-opt max-size=1m",
-            ),
-            (
-                r#""log-opts": {"size": 1}"#,
-                Verdict::Refused,
-                "is not an option",
-            ),
-            (
-                r#""log-driver": "gelf""#,
-                Verdict::Refused,
-                "is not a log driver",
-            ),
+            (r#""log-opts": {"max-size": "1m"}"#, Verdict::Same, "swarmd --log-opt max-size=1m"),
+            (r#""log-opts": {"size": 1}"#, Verdict::Refused, "is not an option"),
+            (r#""log-driver": "gelf""#, Verdict::Refused, "is not a log driver"),
             (r#""min-api-version": "1.24""#, Verdict::Same, "1.24"),
-            (
-                r#""tlscacert": "ca.pem""#,
-                Verdict::Different,
-                "--docker-certs",
-            ),
+            (r#""tlscacert": "ca.pem""#, Verdict::Different, "--docker-certs"),
             (r#""iptables": true"#, Verdict::Same, ""),
             (r#""iptables": false"#, Verdict::Refused, "nftables"),
             (r#""unknown": 1"#, Verdict::Refused, "no such setting"),
@@ -115,10 +88,7 @@ mod tests {
             let [finding] = &findings[..] else {
                 panic!("{findings:?}");
             };
-            assert!(
-                finding.verdict == verdict && finding.details.contains(words),
-                "{finding:?}"
-            );
+            assert!(finding.verdict == verdict && finding.details.contains(words), "{finding:?}");
         }
         assert!(check("\n").unwrap().is_empty());
         assert!(check("[]").is_err() && check("{").is_err());

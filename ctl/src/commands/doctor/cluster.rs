@@ -22,15 +22,7 @@ const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
     let (checks, nodes) = verify(connection).await?;
     let mut found = findings(&checks, &nodes);
-    found.extend(
-        of_work(
-            connection,
-            &nodes,
-            None,
-            &route::list(connection, true).await?,
-        )
-        .await?,
-    );
+    found.extend(of_work(connection, &nodes, None, &route::list(connection, true).await?).await?);
     Ok((nodes.len(), found))
 }
 
@@ -48,11 +40,7 @@ pub(crate) async fn of_store(
         let problem = format!("the node is {}: {}", node.status.state, node.status.message);
         (
             node.hostname(),
-            Finding::error(
-                "node",
-                problem.trim_end_matches(": "),
-                remedy(Some(node.status.state)),
-            ),
+            Finding::error("node", problem.trim_end_matches(": "), remedy(Some(node.status.state))),
         )
     });
     Ok(lost
@@ -87,27 +75,13 @@ async fn of_work(
 
 /// Lets all nodes check themselves. Also returns each node, and whether the managers reach it.
 async fn verify(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
-    let request = VerifyNetworksRequest {
-        with_hosts: true,
-        ..VerifyNetworksRequest::default()
-    };
+    let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
     let mut control = connection.control();
     let checks = control.verify_networks(request).await?.into_inner().nodes;
-    let checks = checks
-        .into_iter()
-        .map(NodeCheck::try_from)
-        .collect::<Result<_, _>>()?;
+    let checks = checks.into_iter().map(NodeCheck::try_from).collect::<Result<_, _>>()?;
     let mut nodes = vec![];
-    for view in control
-        .list_nodes(ListNodesRequest::default())
-        .await?
-        .into_inner()
-        .nodes
-    {
-        nodes.push((
-            Node::try_from(view.node.unwrap_or_default())?,
-            view.leader || view.reachable,
-        ));
+    for view in control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes {
+        nodes.push((Node::try_from(view.node.unwrap_or_default())?, view.leader || view.reachable));
     }
     Ok((checks, nodes))
 }
@@ -119,10 +93,7 @@ fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
         if !check.problem.is_empty() {
             let node = nodes.iter().find(|(node, _)| node.id == check.node);
             let remedy = remedy(node.map(|(node, _)| node.status.state));
-            add(
-                &check.hostname,
-                Finding::error("node", &check.problem, remedy),
-            );
+            add(&check.hostname, Finding::error("node", &check.problem, remedy));
         }
         for finding in &check.host.findings {
             add(&check.hostname, finding.clone());
@@ -184,17 +155,10 @@ fn clock(offset_ms: i64) -> Option<Finding> {
 /// Blocked ports between nodes that both have responded.
 fn blocked(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
     let responding = checks.iter().filter(|check| check.problem.is_empty());
-    let names: BTreeMap<NodeId, &str> = responding
-        .map(|check| (check.node, check.hostname.as_str()))
-        .collect();
-    let paths: Vec<&BlockedPath> = checks
-        .iter()
-        .flat_map(|check| &check.host.blocked)
-        .collect();
-    let ways: BTreeSet<_> = paths
-        .iter()
-        .map(|path| (path.from, path.to, &path.port))
-        .collect();
+    let names: BTreeMap<NodeId, &str> =
+        responding.map(|check| (check.node, check.hostname.as_str())).collect();
+    let paths: Vec<&BlockedPath> = checks.iter().flat_map(|check| &check.host.blocked).collect();
+    let ways: BTreeSet<_> = paths.iter().map(|path| (path.from, path.to, &path.port)).collect();
     let mut findings = vec![];
     for path in paths {
         let (Some(from), Some(to)) = (names.get(&path.from), names.get(&path.to)) else {
@@ -207,11 +171,7 @@ fn blocked(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
                 "ports",
                 format!(
                     "packets from {from} to {port} do not arrive{}",
-                    if is_one_way {
-                        ", only those in the other direction"
-                    } else {
-                        ""
-                    }
+                    if is_one_way { ", only those in the other direction" } else { "" }
                 ),
                 unblock(path, checks, nodes),
             ),
@@ -282,17 +242,11 @@ mod tests {
 
     #[test]
     fn blocked_ports_name_their_direction() {
-        let host = |blocked| HostCheck {
-            blocked,
-            ..HostCheck::default()
-        };
+        let host = |blocked| HostCheck { blocked, ..HostCheck::default() };
         let mut down = check(3, HostCheck::default());
         down.problem = "the node is down".to_owned();
         let checks = [
-            check(
-                1,
-                host(vec![path(2, 1, "7946/udp", 0), path(1, 3, "7946/tcp", 0)]),
-            ),
+            check(1, host(vec![path(2, 1, "7946/udp", 0), path(1, 3, "7946/tcp", 0)])),
             check(
                 2,
                 host(vec![
@@ -304,10 +258,8 @@ mod tests {
             down,
         ];
         let found = findings(&checks, &[]);
-        let found: Vec<_> = found
-            .iter()
-            .map(|(node, finding)| format!("{node}: {}", finding.problem))
-            .collect();
+        let found: Vec<_> =
+            found.iter().map(|(node, finding)| format!("{node}: {}", finding.problem)).collect();
         let expected = [
             "n3: the node is down",
             "n1: packets from n2 to 7946/udp do not arrive",
@@ -339,10 +291,8 @@ mod tests {
     fn equal_hostnames_are_reported() {
         let node = |number, name: &str| {
             let mut node = Node::new(NodeId::from_number(number));
-            node.description = Some(NodeDescription {
-                hostname: name.to_owned(),
-                ..NodeDescription::default()
-            });
+            node.description =
+                Some(NodeDescription { hostname: name.to_owned(), ..NodeDescription::default() });
             (node, true)
         };
         let nodes = [node(1, "debian"), node(2, "n2"), node(3, "debian")];

@@ -8,9 +8,7 @@ use types::{Node, Service};
 
 /// The problems of services whose images no registry has, each with the name of its service.
 pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<(String, Finding)> {
-    let images = services
-        .iter()
-        .filter_map(|service| service.spec.task.image_without_registry());
+    let images = services.iter().filter_map(|service| service.spec.task.image_without_registry());
     let holders = Holders::of_all(images, nodes);
     let findings = services.iter().filter_map(|service| {
         let finding = few_copies(service, nodes, &holders)?;
@@ -44,10 +42,7 @@ fn few_copies(
             Some(Finding::error("images", problem, remedy))
         }
         [only] if nodes.len() > 1 => {
-            let problem = format!(
-                "image {tag} is in no registry, and only on {}",
-                only.hostname()
-            );
+            let problem = format!("image {tag} is in no registry, and only on {}", only.hostname());
             let remedy = if nodes.iter().any(|node| holders.can_supply(node)) {
                 "wait for the next copy; if it does not arrive, see `journalctl -u swarmd` on a manager \
                  and the other nodes"
@@ -78,10 +73,11 @@ mod tests {
         let holder = |number: u128, state: NodeState| {
             let mut node = testing::node(number);
             node.status.state = state;
-            node.description.as_mut().unwrap().images.push(NodeImage {
-                digests: vec![digest.clone()],
-                ..NodeImage::default()
-            });
+            node.description
+                .as_mut()
+                .unwrap()
+                .images
+                .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
             node
         };
         let (ready, down) = (NodeState::Ready, NodeState::Down);

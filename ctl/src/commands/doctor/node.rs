@@ -19,10 +19,7 @@ pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     if status.version != version {
         findings.push(Finding::warning(
             "version",
-            format!(
-                "the daemon has version {}, swarmctl {version}",
-                status.version
-            ),
+            format!("the daemon has version {}, swarmctl {version}", status.version),
             "restart the daemon with `systemctl restart swarmd`; containers keep running",
         ));
     }
@@ -78,10 +75,8 @@ mod tests {
     async fn closed_manager_port_is_reported() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let status = GetStatusResponse {
-            managers: vec![address.clone()],
-            ..GetStatusResponse::default()
-        };
+        let status =
+            GetStatusResponse { managers: vec![address.clone()], ..GetStatusResponse::default() };
         assert!(unreachable_managers(&status).await.is_empty());
         drop(listener);
         let found = unreachable_managers(&status).await;

@@ -40,10 +40,7 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
         );
         return vec![(first.route.host.clone(), finding)];
     }
-    let failing = list
-        .proxies
-        .iter()
-        .filter(|it| it.is_down || !it.problem.is_empty());
+    let failing = list.proxies.iter().filter(|it| it.is_down || !it.problem.is_empty());
     let findings = failing.map(|proxy| {
         let finding = match proxy.is_down {
             true => Finding::warning("routes", "the node has a proxy, but is down", "remove its address from DNS until it returns"),
@@ -85,23 +82,9 @@ mod tests {
         let day = |number: u64| Timestamp::from_secs(number * 24 * 3600);
         for (expiry, next_order, problem, today, is_error, text) in [
             (0, 0, "", 1, None, "ordering"),
-            (
-                0,
-                3,
-                "why",
-                1,
-                Some(true),
-                "failed: why; next attempt in 2 days",
-            ),
+            (0, 3, "why", 1, Some(true), "failed: why; next attempt in 2 days"),
             (90, 60, "", 1, None, "valid, renewal in 59 days"),
-            (
-                90,
-                0,
-                "why",
-                74,
-                None,
-                "valid for 16 days, renewal failed: why",
-            ),
+            (90, 0, "why", 74, None, "valid for 16 days, renewal failed: why"),
             (90, 0, "", 75, Some(false), "valid for 15 days"),
             (90, 0, "", 90, Some(true), "expired"),
         ] {
@@ -117,11 +100,7 @@ mod tests {
                 dns_problem: String::new(),
             };
             assert_eq!(route::certificate(&status, day(today)), text);
-            assert_eq!(
-                certificate(&status, day(today)).map(|it| it.is_error),
-                is_error,
-                "{text}"
-            );
+            assert_eq!(certificate(&status, day(today)).map(|it| it.is_error), is_error, "{text}");
         }
     }
 }

@@ -22,9 +22,7 @@ pub(super) async fn check(
     known: Option<&[Task]>,
 ) -> Result<Vec<OfNode>, Error> {
     let mut control = connection.control();
-    let list = control
-        .list_services(ListServicesRequest::default())
-        .await?;
+    let list = control.list_services(ListServicesRequest::default()).await?;
     let (mut findings, mut services, mut users) = (vec![], vec![], vec![]);
     for view in list.into_inner().services {
         let service = Service::try_from(view.service.unwrap_or_default())?;
@@ -38,9 +36,7 @@ pub(super) async fn check(
             None => None,
         };
         let own = of_tasks.into_iter().chain(paused_update(&service));
-        let own = own
-            .chain(scaling_problem(&service))
-            .chain(ignored_share(&service, nodes));
+        let own = own.chain(scaling_problem(&service)).chain(ignored_share(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
             && let Some(tasks) = tasks(&mut control, &service, known).await?
@@ -66,17 +62,10 @@ async fn tasks(
     known: Option<&[Task]>,
 ) -> Result<Option<Vec<Task>>, Error> {
     if let Some(all) = known {
-        return Ok(Some(
-            all.iter()
-                .filter(|it| it.service_id == service.id)
-                .cloned()
-                .collect(),
-        ));
+        return Ok(Some(all.iter().filter(|it| it.service_id == service.id).cloned().collect()));
     }
-    let request = ListTasksRequest {
-        services: vec![service.id.to_string()],
-        ..ListTasksRequest::default()
-    };
+    let request =
+        ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
     let tasks = match control.list_tasks(request).await {
         Ok(list) => list.into_inner().tasks.into_iter().map(Task::try_from),
         Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
@@ -104,12 +93,9 @@ fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]
     }
     let latest = slots.iter().filter_map(|slot| slot.last());
     let problem = match latest.max_by_key(|task| task.is_runnable()) {
-        Some(task) => format!(
-            "{count}: {} is {}: {}",
-            task.name(),
-            task.status.state,
-            task.status.message
-        ),
+        Some(task) => {
+            format!("{count}: {} is {}: {}", task.name(), task.status.state, task.status.message)
+        }
         None => count,
     };
     Finding::warning("tasks", problem.trim_end_matches(": "), list)
@@ -118,19 +104,14 @@ fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]
 /// The tasks of each slot in which none runs, from the oldest to the newest.
 fn empty_slots(tasks: &[Task]) -> Vec<Vec<&Task>> {
     let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
-    for task in tasks
-        .iter()
-        .filter(|task| task.desired_state < TaskState::Remove)
-    {
+    for task in tasks.iter().filter(|task| task.desired_state < TaskState::Remove) {
         // The node is the slot of a global service.
         let node = task.node_id.filter(|_| task.slot == 0);
         slots.entry((task.slot, node)).or_default().push(task);
     }
     let mut slots: Vec<Vec<&Task>> = slots.into_values().collect();
     slots.retain(|slot| {
-        !slot
-            .iter()
-            .any(|task| task.is_runnable() && task.status.state == TaskState::Running)
+        !slot.iter().any(|task| task.is_runnable() && task.status.state == TaskState::Running)
     });
     for slot in &mut slots {
         slot.sort_by_key(|task| task.meta.created_at);
@@ -152,18 +133,11 @@ fn paused_update(service: &Service) -> Option<Finding> {
         "see `swarmctl service ps --no-trunc {name}`, then update the service again, or return to earlier \
          settings with `swarmctl service {command}`"
     );
-    Some(Finding::error(
-        "update",
-        format!("the {what} is paused ({})", status.message),
-        remedy,
-    ))
+    Some(Finding::error("update", format!("the {what} is paused ({})", status.message), remedy))
 }
 
 fn scaling_problem(service: &Service) -> Option<Finding> {
-    let scaling = service
-        .scaling
-        .as_ref()
-        .filter(|it| !it.problem.is_empty())?;
+    let scaling = service.scaling.as_ref().filter(|it| !it.problem.is_empty())?;
     let remedy = format!(
         "see `swarmctl node ls`, or change the limits with `swarmctl service update --autoscale OPTIONS {}`",
         service.spec.name
@@ -177,14 +151,8 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     let node = nodes
         .iter()
         .find(|it| it.status.state == NodeState::Ready && !supports(it, RELEASE_LEVEL))?;
-    let problem = format!(
-        "node {} ignores the share of the new tasks",
-        node.hostname()
-    );
-    let remedy = format!(
-        "upgrade it, or run `swarmctl service rollback {}`",
-        service.spec.name
-    );
+    let problem = format!("node {} ignores the share of the new tasks", node.hostname());
+    let remedy = format!("upgrade it, or run `swarmctl service rollback {}`", service.spec.name);
     Some(Finding::error("update", problem, remedy))
 }
 
@@ -211,16 +179,8 @@ mod tests {
     fn missing_tasks_are_explained_by_the_latest_error_of_an_empty_slot() {
         use TaskState::{Failed, Pending, Preparing, Ready, Running, Shutdown};
         for (states, is_error, expected) in [
-            (
-                vec![(1, Pending, "no suitable node")],
-                true,
-                "web.1: no suitable node",
-            ),
-            (
-                vec![(1, Failed, "exit 3"), (1, Ready, "")],
-                true,
-                "web.1: exit 3",
-            ),
+            (vec![(1, Pending, "no suitable node")], true, "web.1: no suitable node"),
+            (vec![(1, Failed, "exit 3"), (1, Ready, "")], true, "web.1: exit 3"),
             (
                 vec![(1, Failed, "old"), (1, Running, ""), (2, Preparing, "")],
                 false,
@@ -249,41 +209,26 @@ mod tests {
     fn only_paused_updates_are_reported() {
         for (state, expected) in [
             (UpdateState::Paused, Some("`swarmctl service rollback web`")),
-            (
-                UpdateState::RollbackPaused,
-                Some("`swarmctl service rollback --to NUMBER web`"),
-            ),
+            (UpdateState::RollbackPaused, Some("`swarmctl service rollback --to NUMBER web`")),
             (UpdateState::Updating, None),
             (UpdateState::RollbackCompleted, None),
         ] {
             let mut web = service(1);
-            web.update_status = Some(UpdateStatus {
-                state,
-                ..UpdateStatus::default()
-            });
+            web.update_status = Some(UpdateStatus { state, ..UpdateStatus::default() });
             let has_command =
                 |found: Finding| expected.is_some_and(|text| found.remedy.ends_with(text));
-            assert_eq!(
-                paused_update(&web).map(has_command),
-                expected.map(|_| true),
-                "{state:?}"
-            );
+            assert_eq!(paused_update(&web).map(has_command), expected.map(|_| true), "{state:?}");
         }
     }
 
     #[test]
     fn only_failed_jobs_with_a_schedule_are_reported() {
-        for (has_failed, has_schedule, expected) in [
-            (true, true, true),
-            (true, false, false),
-            (false, true, false),
-        ] {
+        for (has_failed, has_schedule, expected) in
+            [(true, true, true), (true, false, false), (false, true, false)]
+        {
             let mut job = service(1);
             job.spec.schedule = has_schedule.then(Schedule::default);
-            let view = JobView {
-                has_failed,
-                ..JobView::default()
-            };
+            let view = JobView { has_failed, ..JobView::default() };
             assert_eq!(failed_job(&job, &view).is_some(), expected);
         }
     }

@@ -44,11 +44,7 @@ pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding>
         let problem = format!(
             "this node has returned without volume {name}, so no task that mounts it starts here"
         );
-        Finding::error(
-            "volumes",
-            problem,
-            types::cluster::missing_volume_remedy(node, name),
-        )
+        Finding::error("volumes", problem, types::cluster::missing_volume_remedy(node, name))
     });
     missing.chain(findings).collect()
 }
@@ -130,10 +126,8 @@ fn uses(task: &Task, node: &Node, volume: &str) -> bool {
         return false;
     };
     task.spec.container.mounts.iter().any(|mount| {
-        let task_node = TaskNode {
-            hostname: &description.hostname,
-            platform: &description.platform,
-        };
+        let task_node =
+            TaskNode { hostname: &description.hostname, platform: &description.platform };
         expand(&mount.source, task, task_node).is_ok_and(|name| name == volume)
     })
 }
@@ -141,18 +135,12 @@ fn uses(task: &Task, node: &Node, volume: &str) -> bool {
 /// Tasks of global services belong to their node, so they never wait for its volumes.
 fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
     let is_global = service.spec.mode.is_global();
-    service
-        .spec
-        .task
-        .container
-        .mounts
-        .iter()
-        .filter(move |mount| {
-            !is_global
-                && mount.kind == MountKind::Volume
-                && !mount.source.is_empty()
-                && mount.volume.driver_config.binds_to_node() != Some(false)
-        })
+    service.spec.task.container.mounts.iter().filter(move |mount| {
+        !is_global
+            && mount.kind == MountKind::Volume
+            && !mount.source.is_empty()
+            && mount.volume.driver_config.binds_to_node() != Some(false)
+    })
 }
 
 fn own_volumes(node: &Node) -> impl Iterator<Item = &NodeVolume> {
@@ -176,11 +164,8 @@ mod tests {
     /// A service with a volume, and the node of the task in each slot.
     fn user(source: &str, placed: &[Option<u128>]) -> User {
         let mut service = service(1);
-        Arc::make_mut(&mut service.spec.task).container.mounts = vec![Mount {
-            kind: MountKind::Volume,
-            source: source.to_owned(),
-            ..Mount::default()
-        }];
+        Arc::make_mut(&mut service.spec.task).container.mounts =
+            vec![Mount { kind: MountKind::Volume, source: source.to_owned(), ..Mount::default() }];
         let tasks = (1_u64..).zip(placed).map(|(slot, on)| Task {
             slot,
             node_id: on.map(NodeId::from_number),

@@ -14,11 +14,7 @@ pub(super) fn retain(
 ) -> Result<(), Error> {
     let candidate = |image: &ImageSummary| Candidate {
         id: image.id.clone(),
-        names: image
-            .names
-            .iter()
-            .filter_map(|name| name.parse().ok())
-            .collect(),
+        names: image.names.iter().filter_map(|name| name.parse().ok()).collect(),
         digests: image.digests.clone(),
         created: Timestamp(image.created),
         labels: image.labels.clone(),

@@ -49,14 +49,9 @@ impl Import {
                 message: self.changes.message.clone(),
                 ..ImportRequest::default()
             },
-            Some(chunk) => ImportRequest {
-                chunk: chunk.into(),
-                ..ImportRequest::default()
-            },
+            Some(chunk) => ImportRequest { chunk: chunk.into(), ..ImportRequest::default() },
         };
-        let imported = upload
-            .run(message, async |messages| images.import(messages).await)
-            .await?;
+        let imported = upload.run(message, async |messages| images.import(messages).await).await?;
         Ok(output::line(imported.id)?)
     }
 }

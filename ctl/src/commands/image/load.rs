@@ -36,10 +36,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let path = self
-            .file
-            .or(self.input)
-            .unwrap_or_else(|| PathBuf::from("-"));
+        let path = self.file.or(self.input).unwrap_or_else(|| PathBuf::from("-"));
         let upload = Upload::open(&path).await?;
         let mut connection = self.node.connect(host).await?;
         if connection.is_remote() && connection.node().is_none() {
@@ -48,12 +45,9 @@ impl Load {
         }
         self.platform.check_node(&connection).await?;
         let mut images = connection.images()?;
-        let message = |chunk: Option<bytes::Bytes>| LoadRequest {
-            chunk: chunk.unwrap_or_default().into(),
-        };
-        let loaded = upload
-            .run(message, async |messages| images.load(messages).await)
-            .await?;
+        let message =
+            |chunk: Option<bytes::Bytes>| LoadRequest { chunk: chunk.unwrap_or_default().into() };
+        let loaded = upload.run(message, async |messages| images.load(messages).await).await?;
         for warning in loaded.warnings {
             output::note(format!("warning: {warning}"));
         }

@@ -82,9 +82,7 @@ impl Ls {
             columns[2] = shown("Digest", "DIGEST");
         }
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes
-            .list(host, columns.into(), false, read, print)
-            .await
+        self.nodes.list(host, columns.into(), false, read, print).await
     }
 
     fn rows(
@@ -93,26 +91,16 @@ impl Ls {
         patterns: &[Patterns],
         now: Timestamp,
     ) -> Vec<Row> {
-        images.sort_by(|a, b| {
-            b.created
-                .cmp(&a.created)
-                .then_with(|| a.names.cmp(&b.names))
-        });
+        images.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.names.cmp(&b.names)));
         let mut rows = vec![];
         for image in images {
             let is_selected = |name: &&String| {
                 name.parse().is_ok_and(|name| {
-                    patterns
-                        .iter()
-                        .all(|patterns| patterns.matches(&name, &image.digests))
+                    patterns.iter().all(|patterns| patterns.matches(&name, &image.digests))
                 })
             };
-            let mut names: Vec<_> = image
-                .names
-                .iter()
-                .filter(is_selected)
-                .map(|name| split(name))
-                .collect();
+            let mut names: Vec<_> =
+                image.names.iter().filter(is_selected).map(|name| split(name)).collect();
             if image.names.is_empty() && patterns.iter().all(Patterns::is_empty) {
                 names.push((NONE, NONE));
             }
@@ -127,17 +115,9 @@ impl Ls {
 
     fn row(&self, image: &ImageSummary, (repository, tag): (&str, &str), now: Timestamp) -> Row {
         let plain = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
-        let id = if self.no_trunc {
-            image.id.clone()
-        } else {
-            truncate(plain, ID_LEN)
-        };
+        let id = if self.no_trunc { image.id.clone() } else { truncate(plain, ID_LEN) };
         let created = Timestamp(image.created);
-        let since = if created.is_set() {
-            human::ago(now, created)
-        } else {
-            "N/A".to_owned()
-        };
+        let since = if created.is_set() { human::ago(now, created) } else { "N/A".to_owned() };
         row(
             &COLUMNS,
             [
@@ -175,18 +155,12 @@ mod tests {
             size_bytes: 12_345_678,
             ..ImageSummary::default()
         };
-        let images = vec![
-            image("a", &["web:1", "r:5000/web:2"], 100),
-            image("b", &[], 90),
-        ];
+        let images = vec![image("a", &["web:1", "r:5000/web:2"], 100), image("b", &[], 90)];
         let show = |reference: Option<&str>, quiet| {
             let ls = Ls {
                 reference: reference.map(str::to_owned),
                 all: false,
-                list: ListFlags {
-                    quiet,
-                    ..ListFlags::default()
-                },
+                list: ListFlags { quiet, ..ListFlags::default() },
                 digests: false,
                 no_trunc: false,
                 nodes: NodesFlags::default(),

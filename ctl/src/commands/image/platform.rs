@@ -40,9 +40,7 @@ impl PlatformFlag {
         if matches(wanted, &actual) {
             return Ok(());
         }
-        Err(Error::Failed(format!(
-            "image {key} has the platform {actual}, not {wanted}"
-        )))
+        Err(Error::Failed(format!("image {key} has the platform {actual}, not {wanted}")))
     }
 
     /// Fails if the node stores images for another platform.
@@ -56,9 +54,9 @@ impl PlatformFlag {
                     .to_owned(),
             )),
             actual if matches(wanted, actual) => Ok(()),
-            actual => Err(Error::Failed(format!(
-                "this node receives images for {actual}, not {wanted}"
-            ))),
+            actual => {
+                Err(Error::Failed(format!("this node receives images for {actual}, not {wanted}")))
+            }
         }
     }
 }
@@ -69,19 +67,10 @@ async fn platform_of(connection: &Connection) -> Result<String, Error> {
         let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
         return Ok(status.into_inner().platform);
     };
-    let request = GetNodeRequest {
-        key: key.to_owned(),
-    };
-    let view = connection
-        .control()
-        .get_node(request)
-        .await?
-        .into_inner()
-        .node;
+    let request = GetNodeRequest { key: key.to_owned() };
+    let view = connection.control().get_node(request).await?.into_inner().node;
     let node = Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?;
-    let platform = node
-        .description
-        .map(|description| description.platform.to_string());
+    let platform = node.description.map(|description| description.platform.to_string());
     Ok(platform.unwrap_or_default())
 }
 

@@ -35,11 +35,7 @@ impl Prune {
         let filters = self.flags.filters(&keys)?;
         // As in Docker, `dangling=false` selects all images.
         let all = selects_all(self.all, &filters, "dangling", false)?;
-        let what = if all {
-            "all images that no task uses"
-        } else {
-            "all images without a name"
-        };
+        let what = if all { "all images that no task uses" } else { "all images without a name" };
         if !self.flags.confirm(&format!("This will remove {what}."))? {
             return Ok(());
         }
@@ -51,10 +47,7 @@ impl Prune {
         if !others.is_empty() {
             let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
             let filters = Filters::new(&others, prune::KEYS)?;
-            filter::retain(
-                &mut list,
-                &prune::Selection::new(filters, Timestamp::now())?,
-            )?;
+            filter::retain(&mut list, &prune::Selection::new(filters, Timestamp::now())?)?;
             request.ids = list.into_iter().map(|image| image.id).collect();
         }
         let pruned = match others.is_empty() || !request.ids.is_empty() {

@@ -51,10 +51,8 @@ impl Pull {
                 let problem = "--all-tags requires a repository without tag and digest";
                 return Err(Error::Usage(problem.to_owned()));
             }
-            let request = ListTagsRequest {
-                repository: image.canonical(),
-                credentials: json.clone(),
-            };
+            let request =
+                ListTagsRequest { repository: image.canonical(), credentials: json.clone() };
             let tags = images.list_tags(request).await?.into_inner().tags;
             // Some registries list digests too.
             let names_of_tags = tags.iter().map(|tag| image.clone().with_tag(tag));
@@ -62,9 +60,7 @@ impl Pull {
         }
         for name in names {
             let pulled = download(&mut images, &name, &json, self.quiet).await?;
-            self.platform
-                .check_image(&connection, &name.to_string())
-                .await?;
+            self.platform.check_image(&connection, &name.to_string()).await?;
             self.done(&name, &pulled)?;
         }
         Ok(())
@@ -100,10 +96,7 @@ async fn download(
     credentials: &[u8],
     is_quiet: bool,
 ) -> Result<PulledImage, Error> {
-    let request = PullRequest {
-        name: name.canonical(),
-        credentials: credentials.to_owned(),
-    };
+    let request = PullRequest { name: name.canonical(), credentials: credentials.to_owned() };
     let mut responses = images.pull(request).await?.into_inner();
     let mut progress = Progress::new(is_quiet);
     let mut pulled = None;
@@ -129,8 +122,7 @@ pub(super) fn reference(text: &str) -> Result<Reference, Error> {
         let problem = "'scratch' is a reserved name: it means an empty image";
         return Err(Error::Usage(problem.to_owned()));
     }
-    text.parse()
-        .map_err(|error| Error::Usage(format!("{text:?} is not an image name: {error}")))
+    text.parse().map_err(|error| Error::Usage(format!("{text:?} is not an image name: {error}")))
 }
 
 /// Shows the layers of a pull: redrawn on a terminal, one line per layer elsewhere.

@@ -44,31 +44,19 @@ pub(crate) struct Push {
 impl Push {
     /// The command for a single image.
     pub(crate) fn of(image: &str, quiet: bool) -> Self {
-        Self {
-            image: image.to_owned(),
-            quiet,
-            ..Self::default()
-        }
+        Self { image: image.to_owned(), quiet, ..Self::default() }
     }
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?;
-        let key = self
-            .sign_by
-            .as_deref()
-            .map(signing_keys::private)
-            .transpose()?;
+        let key = self.sign_by.as_deref().map(signing_keys::private).transpose()?;
         let credentials = user_credentials(&image);
         let connection = host.connect().await?;
         let mut images = connection.images()?;
         if !self.all_tags {
             let image = image.with_default_tag();
-            self.platform
-                .check_image(&connection, &image.to_string())
-                .await?;
-            return self
-                .push(&mut images, &image, &credentials, key.as_ref())
-                .await;
+            self.platform.check_image(&connection, &image.to_string()).await?;
+            return self.push(&mut images, &image, &credentials, key.as_ref()).await;
         }
         if image.tag().is_some() || image.digest().is_some() {
             let message = "a name with a tag cannot be combined with --all-tags";
@@ -82,13 +70,10 @@ impl Push {
             return Err(Error::Usage(format!("No such image: {image}")));
         }
         for name in &names {
-            self.platform
-                .check_image(&connection, &name.to_string())
-                .await?;
+            self.platform.check_image(&connection, &name.to_string()).await?;
         }
         for name in names {
-            self.push(&mut images, &name, &credentials, key.as_ref())
-                .await?;
+            self.push(&mut images, &name, &credentials, key.as_ref()).await?;
         }
         Ok(())
     }
@@ -100,10 +85,7 @@ impl Push {
         credentials: &[u8],
         key: Option<&PrivateKey>,
     ) -> Result<(), Error> {
-        let request = PushRequest {
-            name: image.canonical(),
-            credentials: credentials.to_vec(),
-        };
+        let request = PushRequest { name: image.canonical(), credentials: credentials.to_vec() };
         let mut responses = images.push(request).await?.into_inner();
         while let Some(response) = responses.message().await? {
             match response.response {

@@ -40,13 +40,7 @@ impl Rm {
                 errors.push(error);
                 continue;
             }
-            match images
-                .remove(RemoveImageRequest {
-                    key,
-                    force: self.force,
-                })
-                .await
-            {
+            match images.remove(RemoveImageRequest { key, force: self.force }).await {
                 Ok(response) => {
                     let response = response.into_inner();
                     for name in response.untagged {

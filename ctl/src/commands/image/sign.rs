@@ -57,9 +57,7 @@ pub(super) async fn sign(
     credentials: Option<Vec<u8>>,
 ) -> Result<String, Error> {
     let (Ok(name), Ok(digest)) = (image.clone().pinned_to(digest), digest.parse()) else {
-        return Err(Error::Failed(format!(
-            "cannot sign {digest}: it is not a SHA-256 digest"
-        )));
+        return Err(Error::Failed(format!("cannot sign {digest}: it is not a SHA-256 digest")));
     };
     let request = AddSignatureRequest {
         name: name.canonical(),

@@ -34,22 +34,12 @@ impl<M> Upload<M> {
         } else {
             let file = tokio::fs::File::open(path)
                 .await
-                .map_err(|source| Error::File {
-                    path: path.to_owned(),
-                    source,
-                })?;
+                .map_err(|source| Error::File { path: path.to_owned(), source })?;
             Box::new(file)
         };
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
-        let reader = Reader {
-            input,
-            sender,
-            name: path.to_owned(),
-        };
-        Ok(Self {
-            messages: ReceiverStream::new(receiver),
-            reader,
-        })
+        let reader = Reader { input, sender, name: path.to_owned() };
+        Ok(Self { messages: ReceiverStream::new(receiver), reader })
     }
 
     /// Runs the request while the file is read.
@@ -89,18 +79,9 @@ impl<M> Reader<M> {
         loop {
             let mut chunk = bytes::BytesMut::with_capacity(CHUNK_LEN);
             let read = self.input.read_buf(&mut chunk).await;
-            let len = read.map_err(|source| Error::File {
-                path: self.name.clone(),
-                source,
-            })?;
+            let len = read.map_err(|source| Error::File { path: self.name.clone(), source })?;
             // The receiver is closed only if the request failed. That error is reported instead.
-            if len == 0
-                || self
-                    .sender
-                    .send(message(Some(chunk.freeze())))
-                    .await
-                    .is_err()
-            {
+            if len == 0 || self.sender.send(message(Some(chunk.freeze()))).await.is_err() {
                 return Ok(());
             }
         }

@@ -33,10 +33,7 @@ pub(crate) struct Verify {
 impl Verify {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?.with_default_tag();
-        let keys = self
-            .key
-            .iter()
-            .map(|path| Ok(signing_keys::public(path)?.pem()));
+        let keys = self.key.iter().map(|path| Ok(signing_keys::public(path)?.pem()));
         let mut public_keys = keys.collect::<Result<Vec<_>, Error>>()?;
         let connection = host.connect().await?;
         if public_keys.is_empty() {

@@ -59,10 +59,7 @@ pub(super) fn problems(
 
 fn of_node(view: &NodeView) -> Option<Finding> {
     let node = view.node.as_ref()?;
-    let hostname = node
-        .description
-        .as_ref()
-        .map_or(&node.id, |it| &it.hostname);
+    let hostname = node.description.as_ref().map_or(&node.id, |it| &it.hostname);
     let is_unreachable = node.manager_status.is_some() && !view.leader && !view.reachable;
     let problem = match node.status.as_ref()?.state() {
         _ if is_unreachable => format!("manager {hostname} is unreachable"),
@@ -97,33 +94,20 @@ mod tests {
     use super::*;
 
     fn node(state: NodeState, is_manager: bool, reachable: bool) -> NodeView {
-        let status = NodeStatus {
-            state: state.into(),
-            ..NodeStatus::default()
-        };
+        let status = NodeStatus { state: state.into(), ..NodeStatus::default() };
         let node = Node {
             id: "n1".to_owned(),
             status: Some(status),
             manager_status: is_manager.then(ManagerStatus::default),
             ..Node::default()
         };
-        NodeView {
-            node: Some(node),
-            reachable,
-            leader: false,
-        }
+        NodeView { node: Some(node), reachable, leader: false }
     }
 
     fn service(running_tasks: u64) -> ServiceView {
-        let spec = ServiceSpec {
-            name: "web".to_owned(),
-            ..ServiceSpec::default()
-        };
+        let spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
         ServiceView {
-            service: Some(Service {
-                spec: Some(spec),
-                ..Service::default()
-            }),
+            service: Some(Service { spec: Some(spec), ..Service::default() }),
             running_tasks,
             desired_tasks: 3,
             ..ServiceView::default()
@@ -140,10 +124,7 @@ mod tests {
             let found = problems(nodes, &[service], &[network]).into_iter();
             found.map(|problem| problem.problem).collect()
         };
-        let healthy = [
-            node(NodeState::Ready, true, true),
-            node(NodeState::Ready, false, false),
-        ];
+        let healthy = [node(NodeState::Ready, true, true), node(NodeState::Ready, false, false)];
         let usable = NetworkView::default();
         assert_eq!(found(&healthy, service(3), usable), [""; 0]);
         let nodes = [
@@ -168,17 +149,10 @@ mod tests {
             role: NodeRole::Manager.into(),
             ..GetStatusResponse::default()
         };
-        let summary = |problems| {
-            Some(Ok(ClusterSummary {
-                problems,
-                ..ClusterSummary::default()
-            }))
-        };
+        let summary = |problems| Some(Ok(ClusterSummary { problems, ..ClusterSummary::default() }));
         assert_eq!(line(&status, summary(vec![]).as_ref()), "healthy");
-        let problems = vec![
-            Finding::warning("service", "a", "b"),
-            Finding::error("node", "c", "d"),
-        ];
+        let problems =
+            vec![Finding::warning("service", "a", "b"), Finding::error("node", "c", "d")];
         let problems = summary(problems);
         assert_eq!(
             line(&status, problems.as_ref()),

@@ -63,8 +63,7 @@ fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
                 service.id.to_string().into(),
                 service.spec.name.as_str().into(),
                 schedule(service).into(),
-                last.map_or_else(String::new, |time| human::ago(now, time))
-                    .into(),
+                last.map_or_else(String::new, |time| human::ago(now, time)).into(),
                 next.map_or_else(String::new, |time| {
                     format!("in {}", human::duration(time).to_lowercase())
                 })
@@ -84,9 +83,9 @@ pub(crate) fn schedule(service: &Service) -> String {
 
 pub(crate) fn status(service: &Service, job: &JobView, completed: u64) -> String {
     let completed = match service.spec.mode {
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => format!("{completed}/{total_completions} completed"),
+        ServiceMode::ReplicatedJob { total_completions, .. } => {
+            format!("{completed}/{total_completions} completed")
+        }
         _ => format!("{completed} completed"),
     };
     let state = match job.active_runs {
@@ -119,10 +118,7 @@ mod tests {
     fn view(number: u128, name: &str, last: u64, job: JobView) -> ServiceView {
         let spec = ServiceSpec {
             name: name.into(),
-            mode: ServiceMode::ReplicatedJob {
-                max_concurrent: 1,
-                total_completions: 5,
-            },
+            mode: ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 5 },
             schedule: job.next_run.map(|_| Schedule {
                 expression: "0 3 * * *".into(),
                 timezone: "Europe/Berlin".into(),
@@ -147,11 +143,7 @@ mod tests {
     #[test]
     fn table_shows_runs() {
         let next_run = Some(Timestamp::from_secs(3600 * 5).0);
-        let job = |active_runs, has_failed, next_run| JobView {
-            active_runs,
-            has_failed,
-            next_run,
-        };
+        let job = |active_runs, has_failed, next_run| JobView { active_runs, has_failed, next_run };
         let views = vec![
             view(1, "backup", 1980, job(0, false, next_run)),
             view(2, "new", 0, job(0, false, next_run)),
@@ -162,9 +154,7 @@ mod tests {
         let rows = rows(views, Timestamp::from_secs(3600)).unwrap();
         let columns = |row: &Row| {
             let names = ["Name", "Schedule", "NextRun", "Status"];
-            names
-                .map(|name| row[name].as_str().unwrap().to_owned())
-                .join("|")
+            names.map(|name| row[name].as_str().unwrap().to_owned()).join("|")
         };
         assert_eq!(
             rows.iter().map(columns).collect::<Vec<_>>(),
@@ -175,10 +165,6 @@ mod tests {
                 "report|0 3 * * * Europe/Berlin|in 4 hours|running (2/5 completed), last time skipped",
             ]
         );
-        assert!(
-            list(&COLUMNS, rows, None, false)
-                .unwrap()
-                .contains("NEXT RUN")
-        );
+        assert!(list(&COLUMNS, rows, None, false).unwrap().contains("NEXT RUN"));
     }
 }

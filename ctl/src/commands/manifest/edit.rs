@@ -49,18 +49,13 @@ impl Create {
                     name.domain()
                 )));
             }
-            list.entries
-                .retain(|entry| entry.image != image.canonical());
+            list.entries.retain(|entry| entry.image != image.canonical());
             list.entries.extend(platforms(image, self.insecure).await?);
         }
         // As in Docker, the digest of the list does not depend on the order of the arguments.
-        list.entries
-            .sort_by(|one, other| one.image.cmp(&other.image));
+        list.entries.sort_by(|one, other| one.image.cmp(&other.image));
         list.write(&name)?;
-        Ok(output::line(format!(
-            "Created manifest list {}",
-            name.canonical()
-        ))?)
+        Ok(output::line(format!("Created manifest list {}", name.canonical()))?)
     }
 }
 
@@ -165,12 +160,6 @@ pub(crate) struct Rm {
 impl Rm {
     pub(super) fn run(&self) -> Result<(), Error> {
         let remove = |text: &String| -> Result<(), Error> { List::remove(&reference(text)?) };
-        Error::join(
-            self.lists
-                .iter()
-                .map(remove)
-                .filter_map(Result::err)
-                .collect(),
-        )
+        Error::join(self.lists.iter().map(remove).filter_map(Result::err).collect())
     }
 }

@@ -36,17 +36,10 @@ impl Inspect {
         let shown = if let Some(member) = &self.member {
             let mut list = List::read(&name)?;
             let entry: &Entry = list.entry(&reference(member)?)?;
-            if self.verbose {
-                describe(&entry.image, entry)?
-            } else {
-                parse(&entry.manifest)?
-            }
+            if self.verbose { describe(&entry.image, entry)? } else { parse(&entry.manifest)? }
         } else if let Some(list) = List::find(&name)? {
             if self.verbose {
-                let entries = list
-                    .entries
-                    .iter()
-                    .map(|entry| describe(&entry.image, entry));
+                let entries = list.entries.iter().map(|entry| describe(&entry.image, entry));
                 Value::Array(entries.collect::<Result<_, _>>()?)
             } else {
                 list.index()

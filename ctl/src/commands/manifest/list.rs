@@ -102,11 +102,7 @@ impl List {
     /// Docker's format can only list manifests of that format.
     pub(super) fn media_type(&self) -> &'static str {
         let is_of_docker = |entry: &Entry| entry.descriptor.media_type == DOCKER_MANIFEST;
-        if self.entries.iter().all(is_of_docker) {
-            DOCKER_LIST
-        } else {
-            OCI_INDEX
-        }
+        if self.entries.iter().all(is_of_docker) { DOCKER_LIST } else { OCI_INDEX }
     }
 
     /// The document for the registry.
@@ -136,7 +132,5 @@ fn file_name(name: &Reference) -> String {
 }
 
 fn missing(name: &Reference) -> Error {
-    Error::Failed(format!(
-        "manifest list {name} does not exist: run `swarmctl manifest create`"
-    ))
+    Error::Failed(format!("manifest list {name} does not exist: run `swarmctl manifest create`"))
 }

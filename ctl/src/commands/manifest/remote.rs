@@ -74,11 +74,6 @@ impl Remote {
     }
 
     fn describe(&self, descriptor: Descriptor, platform: Platform, manifest: String) -> Entry {
-        Entry {
-            image: self.image.canonical(),
-            descriptor,
-            platform,
-            manifest,
-        }
+        Entry { image: self.image.canonical(), descriptor, platform, manifest }
     }
 }

@@ -36,12 +36,7 @@ pub(crate) struct Connect {
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     link: Vec<String>,
     /// The network with the highest priority provides the default gateway
-    #[arg(
-        long,
-        value_name = "NUMBER",
-        default_value_t = 0,
-        allow_negative_numbers = true
-    )]
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, allow_negative_numbers = true)]
     gw_priority: i64,
     /// IPv4 address [default: a free address]
     #[arg(long, value_name = "IPV4")]
@@ -53,12 +48,7 @@ pub(crate) struct Connect {
     #[arg(long, value_name = "IP")]
     link_local_ip: Vec<IpAddr>,
     /// MAC address on a network of this node [default: derived from the IP address]
-    #[arg(
-        long,
-        value_name = "MAC",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "MAC", default_value = "", hide_default_value = true)]
     mac_address: String,
 }
 

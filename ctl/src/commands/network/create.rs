@@ -110,20 +110,13 @@ impl Create {
             if !has_driver {
                 spec.driver = NetworkDriver::Bridge;
             }
-            let request = local::CreateNetworkRequest {
-                spec: Some((&spec).into()),
-            };
+            let request = local::CreateNetworkRequest { spec: Some((&spec).into()) };
             let created = scopes.local()?.create(request).await?;
             return Ok(output::line(created.into_inner().id)?);
         }
-        let request = CreateNetworkRequest {
-            spec: Some((&spec).into()),
-        };
+        let request = CreateNetworkRequest { spec: Some((&spec).into()) };
         let created = scopes.swarm.create_network(request).await?.into_inner();
-        created
-            .warnings
-            .iter()
-            .for_each(|warning| output::note(format!("warning: {warning}")));
+        created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
         output::line(created.network.unwrap_or_default().id)?;
         Ok(())
     }
@@ -174,9 +167,7 @@ mod tests {
     fn spec(words: &[&str]) -> Result<NetworkSpec, String> {
         let command = Command::augment_subcommands(clap::Command::new("network"));
         let words = ["network", "create"].iter().chain(words);
-        let matches = command
-            .try_get_matches_from(words)
-            .map_err(|e| e.to_string())?;
+        let matches = command.try_get_matches_from(words).map_err(|e| e.to_string())?;
         match Command::from_arg_matches(&matches).map_err(|e| e.to_string())? {
             Command::Create(create) => create.into_spec().map_err(|e| e.to_string()),
             other => panic!("{other:?}"),
@@ -186,10 +177,7 @@ mod tests {
     #[test]
     fn flags_set_the_spec() {
         let plain = spec(&["web"]).unwrap();
-        let expected = NetworkSpec {
-            name: "web".into(),
-            ..NetworkSpec::default()
-        };
+        let expected = NetworkSpec { name: "web".into(), ..NetworkSpec::default() };
         assert_eq!(plain, expected, "overlay is the default");
         let full = spec(&[
             "-d",
@@ -218,25 +206,16 @@ mod tests {
         assert!(full.encrypted && full.attachable && full.internal && full.ipv6 && full.ipv4);
         assert_eq!(full.pools.len(), 2);
         assert_eq!(full.options, [("mtu".into(), "1400".into())].into());
-        assert!(
-            !spec(&["--ipv4=false", "x"]).unwrap().ipv4,
-            "rejected later by the managers"
-        );
+        assert!(!spec(&["--ipv4=false", "x"]).unwrap().ipv4, "rejected later by the managers");
         assert!(!spec(&["-o", "encrypted=false", "x"]).unwrap().encrypted);
     }
 
     #[test]
     fn invalid_flags_are_rejected() {
         for (words, expected) in [
-            (
-                &["-d", "weave", "x"][..],
-                "use overlay, bridge, macvlan or ipvlan",
-            ),
+            (&["-d", "weave", "x"][..], "use overlay, bridge, macvlan or ipvlan"),
             (&["--subnet", "10.0.0.0", "x"], "it must be a subnet like"),
-            (
-                &["--gateway", "10.0.0.1", "x"],
-                "no matching subnet for gateway",
-            ),
+            (&["--gateway", "10.0.0.1", "x"], "no matching subnet for gateway"),
             (&["-o", "encrypted=yes", "x"], "it must be true or false"),
             (&["--scope", "global", "x"], "swarm"),
             (&[], "<NAME>"),

@@ -121,11 +121,7 @@ impl TryFrom<NetworkView> for Listed {
 fn rows(mut networks: Vec<Listed>, no_trunc: bool) -> Vec<Row> {
     networks.sort_by(|a, b| natural::order(&a.network.spec.name, &b.network.spec.name));
     let rows = networks.into_iter().map(|listed| {
-        let Listed {
-            network,
-            is_predefined,
-            is_local,
-        } = listed;
+        let Listed { network, is_predefined, is_local } = listed;
         let spec = &network.spec;
         let id = selection::network::id(&network, is_predefined).to_string();
         let created = network.meta.created_at;
@@ -140,12 +136,7 @@ fn rows(mut networks: Vec<Listed>, no_trunc: bool) -> Vec<Row> {
                 Value::from(spec.ipv6),
                 Value::from(spec.internal),
                 labels(&spec.labels),
-                if created.is_set() {
-                    created.to_string()
-                } else {
-                    String::new()
-                }
-                .into(),
+                if created.is_set() { created.to_string() } else { String::new() }.into(),
             ],
         )
     });
@@ -164,11 +155,7 @@ mod tests {
         let network = Network {
             id: NetworkId::from_number(number),
             meta: Meta::default(),
-            spec: NetworkSpec {
-                name: name.into(),
-                driver,
-                ..NetworkSpec::default()
-            },
+            spec: NetworkSpec { name: name.into(), driver, ..NetworkSpec::default() },
             subnets: vec![],
         };
         NetworkView {

@@ -58,9 +58,7 @@ impl Prune {
 
     async fn prune_local(&self, networks: &mut LocalNetworks) -> Result<(), Error> {
         let filters = self.flags.texts();
-        let pruned = networks
-            .prune(local::PruneNetworksRequest { filters })
-            .await?;
+        let pruned = networks.prune(local::PruneNetworksRequest { filters }).await?;
         let names = pruned.into_inner().names;
         Ok(names.into_iter().try_for_each(output::line)?)
     }
@@ -68,15 +66,8 @@ impl Prune {
     async fn prune_swarm(&self, scopes: &mut Scopes) -> Result<(), Error> {
         if scopes.has_manager {
             let filters = self.flags.filters.iter().map(Into::into).collect();
-            let pruned = scopes
-                .swarm
-                .prune_networks(PruneNetworksRequest { filters })
-                .await?;
-            pruned
-                .into_inner()
-                .names
-                .into_iter()
-                .try_for_each(output::line)?;
+            let pruned = scopes.swarm.prune_networks(PruneNetworksRequest { filters }).await?;
+            pruned.into_inner().names.into_iter().try_for_each(output::line)?;
         }
         Ok(())
     }

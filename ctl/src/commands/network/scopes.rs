@@ -72,12 +72,7 @@ impl Scopes {
     pub(crate) async fn new(connection: &Connection) -> Result<Self, Error> {
         let swarm = connection.control();
         if connection.is_remote() {
-            return Ok(Self {
-                local: None,
-                swarm,
-                has_swarm: true,
-                has_manager: true,
-            });
+            return Ok(Self { local: None, swarm, has_swarm: true, has_manager: true });
         }
         let mut daemon = connection.daemon()?;
         let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
@@ -127,11 +122,7 @@ impl Scopes {
     pub(super) async fn find(&mut self, key: &str) -> Result<Found, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
-        let swarm = if is_predefined(&local) {
-            None
-        } else {
-            self.find_in_swarm(key).await?
-        };
+        let swarm = if is_predefined(&local) { None } else { self.find_in_swarm(key).await? };
         choose(local.into_iter().chain(swarm), key)?.ok_or_else(|| {
             let hint = if self.has_swarm && !self.has_manager {
                 " on this node: only managers know the networks of the swarm"
@@ -186,9 +177,7 @@ impl Scopes {
         if !self.has_manager {
             return Ok(None);
         }
-        let request = GetNetworkRequest {
-            key: key.to_owned(),
-        };
+        let request = GetNetworkRequest { key: key.to_owned() };
         match self.swarm.get_network(request).await {
             Ok(found) => Ok(Some(Found::Swarm(Box::new(found.into_inner())))),
             Err(status) if status.code() == Code::NotFound => Ok(None),
@@ -234,9 +223,7 @@ fn choose(networks: impl IntoIterator<Item = Found>, key: &str) -> Result<Option
 
 /// The network in a message, with `predefined` ones without an ID.
 pub(super) fn network(local: &LocalNetwork) -> Result<Network, Error> {
-    Ok(Network::try_from(
-        local.network.clone().unwrap_or_default(),
-    )?)
+    Ok(Network::try_from(local.network.clone().unwrap_or_default())?)
 }
 
 #[cfg(test)]
@@ -296,10 +283,7 @@ mod tests {
             ("fro", "none"),
             ("", "none"),
             ("ab", "2 networks have an ID that starts with ab"),
-            (
-                "front",
-                "on this node and in the swarm: use ID ab12 or cd56",
-            ),
+            ("front", "on this node and in the swarm: use ID ab12 or cd56"),
         ] {
             let outcome = match choose(networks(), key) {
                 Ok(found) => found.as_ref().map_or("none", Found::key).to_owned(),

@@ -48,10 +48,8 @@ pub(crate) struct Verify {
 impl Verify {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut control = host.connect().await?.control();
-        let request = VerifyNetworksRequest {
-            key: self.network.unwrap_or_default(),
-            with_hosts: false,
-        };
+        let request =
+            VerifyNetworksRequest { key: self.network.unwrap_or_default(), with_hosts: false };
         let response = control.verify_networks(request).await?.into_inner();
         let checks = response.nodes.into_iter().map(NodeCheck::try_from);
         let checks = checks.collect::<Result<Vec<_>, _>>()?;

@@ -39,10 +39,8 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
             let problem = format!("node {key} is down: its containers may still run");
             return Err(Error::Failed(problem));
         }
-        let request = ListTasksRequest {
-            nodes: vec![node.id.to_string()],
-            ..ListTasksRequest::default()
-        };
+        let request =
+            ListTasksRequest { nodes: vec![node.id.to_string()], ..ListTasksRequest::default() };
         let tasks = control.list_tasks(request).await?.into_inner().tasks;
         let tasks = tasks.into_iter().map(Task::try_from);
         let tasks = tasks.collect::<Result<Vec<_>, _>>()?;
@@ -65,11 +63,7 @@ fn progress(key: &str, active: &[&Task]) -> String {
         return format!("node {key} is drained");
     }
     let names = |tasks: &[&&Task]| {
-        let mut names: Vec<_> = tasks
-            .iter()
-            .take(NAMES_MAX)
-            .map(|task| task.name())
-            .collect();
+        let mut names: Vec<_> = tasks.iter().take(NAMES_MAX).map(|task| task.name()).collect();
         if tasks.len() > NAMES_MAX {
             names.push("...".to_owned());
         }
@@ -78,23 +72,12 @@ fn progress(key: &str, active: &[&Task]) -> String {
     let mut parts = vec![];
     if !waiting.is_empty() {
         let names = names(&waiting);
-        parts.push(format!(
-            "{} until replacements run ({names})",
-            waiting.len()
-        ));
+        parts.push(format!("{} until replacements run ({names})", waiting.len()));
     }
     if !stopping.is_empty() {
-        parts.push(format!(
-            "{} stopping ({})",
-            stopping.len(),
-            names(&stopping)
-        ));
+        parts.push(format!("{} stopping ({})", stopping.len(), names(&stopping)));
     }
-    format!(
-        "node {key} has {} tasks: {}",
-        active.len(),
-        parts.join(", ")
-    )
+    format!("node {key} has {} tasks: {}", active.len(), parts.join(", "))
 }
 
 #[cfg(test)]

@@ -62,11 +62,7 @@ impl Inspect {
 async fn get(connection: &Connection, key: String) -> Result<(Node, bool, bool), Error> {
     let mut control = connection.control();
     let found = control.get_node(GetNodeRequest { key }).await?;
-    let NodeView {
-        node,
-        leader,
-        reachable,
-    } = found.into_inner().node.unwrap_or_default();
+    let NodeView { node, leader, reachable } = found.into_inner().node.unwrap_or_default();
     Ok((Node::try_from(node.unwrap_or_default())?, leader, reachable))
 }
 
@@ -78,18 +74,12 @@ pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, 
 /// The cluster, for its root CAs. If the caller may not read it, nodes only lack their `TrustRoot`.
 async fn cluster(connection: &Connection) -> ClusterView {
     let response = connection.control().get_cluster(GetClusterRequest {}).await;
-    response
-        .ok()
-        .and_then(|response| response.into_inner().cluster)
-        .unwrap_or_default()
+    response.ok().and_then(|response| response.into_inner().cluster).unwrap_or_default()
 }
 
 /// The node in the format of Docker's API.
 fn object(node: &Node, leader: bool, reachable: bool, cluster: &ClusterView) -> Value {
-    let next = cluster
-        .root_rotation
-        .iter()
-        .map(|next| (&next.trust_root_digest, &next.cert_pem));
+    let next = cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
     let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
     let mut value = json(node);
     if let Some(description) = &node.description {
@@ -133,17 +123,11 @@ fn pretty(node: &Node, leader: bool, reachable: bool) -> String {
     put(format!("Hostname:\t\t{}", node.hostname()));
     put(format!("Joined at:\t\t{}", node.meta.created_at));
     put("Status:".to_owned());
-    put(format!(
-        " State:\t\t\t{}",
-        capital(&node.status.state.to_string())
-    ));
+    put(format!(" State:\t\t\t{}", capital(&node.status.state.to_string())));
     if !node.status.message.is_empty() {
         put(format!(" Message:\t\t{}", node.status.message));
     }
-    put(format!(
-        " Availability:\t\t{}",
-        capital(&node.spec.availability.to_string())
-    ));
+    put(format!(" Availability:\t\t{}", capital(&node.spec.availability.to_string())));
     if let Some(addr) = node.status.addr {
         put(format!(" Address:\t\t{addr}"));
     }
@@ -154,28 +138,16 @@ fn pretty(node: &Node, leader: bool, reachable: bool) -> String {
     if let Some(manager) = &node.manager_status {
         put("Manager Status:".to_owned());
         put(format!(" Address:\t\t{}", manager.addr));
-        put(format!(
-            " Raft Status:\t\t{}",
-            manager_status(node, leader, reachable)
-        ));
+        put(format!(" Raft Status:\t\t{}", manager_status(node, leader, reachable)));
         put(format!(" Leader:\t\t{}", if leader { "Yes" } else { "No" }));
     }
     if let Some(description) = &node.description {
         put("Platform:".to_owned());
         put(format!(" Operating System:\t{}", description.platform.os));
-        put(format!(
-            " Architecture:\t\t{}",
-            description.platform.architecture
-        ));
+        put(format!(" Architecture:\t\t{}", description.platform.architecture));
         put("Resources:".to_owned());
-        put(format!(
-            " CPUs:\t\t\t{}",
-            description.resources.nano_cpus / 1_000_000_000
-        ));
-        put(format!(
-            " Memory:\t\t{}",
-            human::memory(description.resources.memory_bytes)
-        ));
+        put(format!(" CPUs:\t\t\t{}", description.resources.nano_cpus / 1_000_000_000));
+        put(format!(" Memory:\t\t{}", human::memory(description.resources.memory_bytes)));
         for (kind, amount) in &description.resources.generic.0 {
             put(format!(" {kind}:\t\t\t{amount}"));
         }
@@ -201,10 +173,7 @@ mod tests {
     fn subnets_of_the_machine_are_shown() {
         let mut description = NodeDescription::default();
         description.network.machine_subnets = vec!["10.1.0.0/24".parse().unwrap()];
-        let node = Node {
-            description: Some(description),
-            ..Node::new(NodeId::from_number(1))
-        };
+        let node = Node { description: Some(description), ..Node::new(NodeId::from_number(1)) };
         let shown = object(&node, false, false, &ClusterView::default());
         let subnets = &shown["Description"]["MachineSubnets"];
         assert_eq!(*subnets, json!(["10.1.0.0/24"]));
@@ -218,10 +187,7 @@ mod tests {
             cert_issuer_public_key: "key".to_owned(),
         };
         let node = Node {
-            description: Some(NodeDescription {
-                tls: Some(tls),
-                ..NodeDescription::default()
-            }),
+            description: Some(NodeDescription { tls: Some(tls), ..NodeDescription::default() }),
             ..Node::new(NodeId::from_number(1))
         };
         let cluster = ClusterView {

@@ -53,38 +53,29 @@ impl Ls {
 
 fn rows(views: Vec<NodeView>, self_id: &str) -> Result<Vec<Row>, Error> {
     let mut nodes = vec![];
-    for NodeView {
-        node,
-        leader,
-        reachable,
-    } in views
-    {
+    for NodeView { node, leader, reachable } in views {
         let node = Node::try_from(node.unwrap_or_default())?;
         nodes.push((node.hostname(), node, leader, reachable));
     }
     nodes.sort_by(|a, b| natural::order(&a.0, &b.0).then(a.1.id.cmp(&b.1.id)));
-    let rows = nodes
-        .into_iter()
-        .map(|(hostname, node, leader, reachable)| {
-            let is_self = node.id.as_str() == self_id;
-            let version = node
-                .description
-                .as_ref()
-                .map_or("", |description| &description.engine_version);
-            row(
-                &COLUMNS,
-                [
-                    format!("{} {}", node.id, if is_self { "*" } else { " " }).into(),
-                    hostname.into(),
-                    capital(&node.status.state.to_string()).into(),
-                    capital(&node.spec.availability.to_string()).into(),
-                    manager_status(&node, leader, reachable).into(),
-                    version.into(),
-                    node.id.to_string().into(),
-                    Value::from(is_self),
-                ],
-            )
-        });
+    let rows = nodes.into_iter().map(|(hostname, node, leader, reachable)| {
+        let is_self = node.id.as_str() == self_id;
+        let version =
+            node.description.as_ref().map_or("", |description| &description.engine_version);
+        row(
+            &COLUMNS,
+            [
+                format!("{} {}", node.id, if is_self { "*" } else { " " }).into(),
+                hostname.into(),
+                capital(&node.status.state.to_string()).into(),
+                capital(&node.spec.availability.to_string()).into(),
+                manager_status(&node, leader, reachable).into(),
+                version.into(),
+                node.id.to_string().into(),
+                Value::from(is_self),
+            ],
+        )
+    });
     Ok(rows.collect())
 }
 
@@ -109,28 +100,18 @@ mod tests {
     fn view(number: u128, name: &str, role: NodeRole, state: NodeState) -> NodeView {
         let manager_status = (role == NodeRole::Manager).then(ManagerStatus::default);
         let node = Node {
-            spec: NodeSpec {
-                role,
-                ..NodeSpec::default()
-            },
+            spec: NodeSpec { role, ..NodeSpec::default() },
             role,
             description: Some(NodeDescription {
                 hostname: name.into(),
                 engine_version: "0.1.0".into(),
                 ..NodeDescription::default()
             }),
-            status: NodeStatus {
-                state,
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { state, ..NodeStatus::default() },
             manager_status,
             ..Node::new(NodeId::from_number(number))
         };
-        NodeView {
-            node: Some((&node).into()),
-            leader: number == 1,
-            reachable: number < 3,
-        }
+        NodeView { node: Some((&node).into()), leader: number == 1, reachable: number < 3 }
     }
 
     fn show(format: Option<&str>) -> String {
@@ -142,13 +123,7 @@ mod tests {
         ];
         let is_self = NodeId::from_number(2).to_string();
         let format: Option<Format> = format.map(|format| format.parse().unwrap());
-        list(
-            &COLUMNS,
-            rows(views, &is_self).unwrap(),
-            format.as_ref(),
-            false,
-        )
-        .unwrap()
+        list(&COLUMNS, rows(views, &is_self).unwrap(), format.as_ref(), false).unwrap()
     }
 
     #[test]
@@ -172,9 +147,6 @@ mod tests {
     fn templates_have_all_fields() {
         assert!(!show(Some("json")).contains("MarkedID"));
         let format = Some("{{.Hostname}}:{{.ManagerStatus}}{{if .Self}}*{{end}}");
-        assert_eq!(
-            show(format),
-            "n1:Leader\nn2:Reachable*\nn3:Unreachable\nn10:\n"
-        );
+        assert_eq!(show(format), "n1:Leader\nn2:Reachable*\nn3:Unreachable\nn10:\n");
     }
 }

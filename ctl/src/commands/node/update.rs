@@ -132,9 +132,7 @@ impl Update {
         }
         for key in &self.label_rm {
             if spec.labels.remove(key).is_none() {
-                return Err(Error::Failed(format!(
-                    "key {key:?} doesn't exist in node's labels"
-                )));
+                return Err(Error::Failed(format!("key {key:?} doesn't exist in node's labels")));
             }
         }
         spec.labels.extend(self.label_add.iter().cloned());
@@ -178,10 +176,7 @@ mod tests {
             labels: Labels::from([("zone".to_owned(), "a".to_owned())]),
             ..NodeSpec::default()
         };
-        line.update
-            .apply(&mut spec)
-            .map(|()| spec)
-            .map_err(|error| error.to_string())
+        line.update.apply(&mut spec).map(|()| spec).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -202,28 +197,14 @@ mod tests {
     #[test]
     fn flags_update_the_spec() {
         let spec = apply(&["--availability", "DRAIN", "--role", "manager"]).unwrap();
-        assert_eq!(
-            (spec.availability, spec.role),
-            (Availability::Drain, NodeRole::Manager)
-        );
-        let spec = apply(&[
-            "--label-rm",
-            "zone",
-            "--label-add",
-            "zone=b",
-            "--label-add",
-            "ssd",
-        ]);
+        assert_eq!((spec.availability, spec.role), (Availability::Drain, NodeRole::Manager));
+        let spec = apply(&["--label-rm", "zone", "--label-add", "zone=b", "--label-add", "ssd"]);
         let labels = spec.unwrap().labels;
         assert_eq!((labels["zone"].as_str(), labels["ssd"].as_str()), ("b", ""));
         assert_eq!(
             apply(&["--label-rm", "nope"]).unwrap_err(),
             "key \"nope\" doesn't exist in node's labels"
         );
-        assert!(
-            apply(&["--availability", "gone"])
-                .unwrap_err()
-                .contains("possible values")
-        );
+        assert!(apply(&["--availability", "gone"]).unwrap_err().contains("possible values"));
     }
 }

@@ -50,31 +50,14 @@ pub(crate) async fn plan(
 ) -> Result<Option<ChangePlan>, Error> {
     let mut node = read(connection, key).await?;
     change(&mut node.spec)?;
-    let request = PlanNodeRequest {
-        key: node.id.to_string(),
-        spec: Some((&node.spec).into()),
-    };
-    Ok(connection
-        .control()
-        .plan_node(request)
-        .await?
-        .into_inner()
-        .plan)
+    let request = PlanNodeRequest { key: node.id.to_string(), spec: Some((&node.spec).into()) };
+    Ok(connection.control().plan_node(request).await?.into_inner().plan)
 }
 
 pub(super) async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
-    let request = GetNodeRequest {
-        key: key.to_owned(),
-    };
-    let view = connection
-        .control()
-        .get_node(request)
-        .await?
-        .into_inner()
-        .node;
-    Ok(Node::try_from(
-        view.and_then(|view| view.node).unwrap_or_default(),
-    )?)
+    let request = GetNodeRequest { key: key.to_owned() };
+    let view = connection.control().get_node(request).await?.into_inner().node;
+    Ok(Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?)
 }
 
 /// Sets the role of nodes and prints the result for each.
@@ -95,11 +78,7 @@ pub(crate) async fn set_role(
         };
         match change(connection, key, set).await {
             Ok(UpdateOutcome::Updated) => {
-                let kind = if role == NodeRole::Worker {
-                    "Manager"
-                } else {
-                    "Node"
-                };
+                let kind = if role == NodeRole::Worker { "Manager" } else { "Node" };
                 output::line(format!("{kind} {key} {done}"))?;
             }
             Ok(UpdateOutcome::Unchanged) => {

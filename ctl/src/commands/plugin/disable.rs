@@ -22,10 +22,7 @@ pub(crate) struct Disable {
 
 impl Disable {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let request = DisablePluginRequest {
-            name: self.plugin.clone(),
-            force: self.force,
-        };
+        let request = DisablePluginRequest { name: self.plugin.clone(), force: self.force };
         host.connect().await?.plugins()?.disable(request).await?;
         Ok(output::line(self.plugin)?)
     }

@@ -24,10 +24,8 @@ pub(crate) struct Enable {
 
 impl Enable {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let request = EnablePluginRequest {
-            name: self.plugin.clone(),
-            timeout_seconds: self.timeout,
-        };
+        let request =
+            EnablePluginRequest { name: self.plugin.clone(), timeout_seconds: self.timeout };
         host.connect().await?.plugins()?.enable(request).await?;
         Ok(output::line(self.plugin)?)
     }

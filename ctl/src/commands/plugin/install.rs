@@ -44,10 +44,8 @@ impl Install {
         let invalid = |error| Error::Usage(format!("{remote:?} is not a plugin name: {error}"));
         let credentials = user_credentials(&reference.map_err(invalid)?);
         let mut plugins = host.connect().await?.plugins()?;
-        let request = GetPluginPrivilegesRequest {
-            remote: remote.clone(),
-            credentials: credentials.clone(),
-        };
+        let request =
+            GetPluginPrivilegesRequest { remote: remote.clone(), credentials: credentials.clone() };
         let granted = plugins.get_privileges(request).await?.into_inner();
         self.confirm(&granted.privileges)?;
         let request = InstallPluginRequest {
@@ -58,10 +56,7 @@ impl Install {
             settings: self.settings,
         };
         let name = plugins.install(request).await?.into_inner().name;
-        let request = EnablePluginRequest {
-            name: name.clone(),
-            timeout_seconds: 0,
-        };
+        let request = EnablePluginRequest { name: name.clone(), timeout_seconds: 0 };
         if !self.disable
             && let Err(status) = plugins.enable(request).await
         {
@@ -78,9 +73,7 @@ impl Install {
             return Ok(());
         }
         let name = &self.plugin;
-        output::note(format!(
-            "Plugin {name:?} is requesting the following privileges:"
-        ));
+        output::note(format!("Plugin {name:?} is requesting the following privileges:"));
         for PluginPrivilege { name, values } in privileges {
             output::note(format!(" - {name}: [{}]", values.join(" ")));
         }

@@ -57,9 +57,7 @@ impl Ls {
             Ok(rows)
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes
-            .list(host, COLUMNS.into(), false, read, print)
-            .await
+        self.nodes.list(host, COLUMNS.into(), false, read, print).await
     }
 
     fn row(&self, plugin: Plugin) -> Row {

@@ -27,10 +27,7 @@ impl Rm {
         let mut plugins = host.connect().await?.plugins()?;
         let mut errors = vec![];
         for name in self.plugins {
-            let request = RemovePluginRequest {
-                name: name.clone(),
-                force: self.force,
-            };
+            let request = RemovePluginRequest { name: name.clone(), force: self.force };
             match plugins.remove(request).await {
                 Ok(_) => output::line(name)?,
                 Err(status) => errors.push(status.into()),

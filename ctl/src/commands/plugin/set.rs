@@ -21,10 +21,7 @@ pub(crate) struct Set {
 
 impl Set {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let request = SetPluginRequest {
-            name: self.plugin,
-            settings: self.settings,
-        };
+        let request = SetPluginRequest { name: self.plugin, settings: self.settings };
         host.connect().await?.plugins()?.set(request).await?;
         Ok(())
     }

@@ -33,11 +33,7 @@ impl FromStr for Ports {
         if remote == 0 {
             return Err("the port of the container must not be 0".to_owned());
         }
-        Ok(Self {
-            local,
-            remote,
-            is_udp,
-        })
+        Ok(Self { local, remote, is_udp })
     }
 }
 
@@ -70,11 +66,7 @@ mod tests {
         ] {
             match (text.parse::<Ports>(), expected) {
                 (Ok(ports), Ok(expected)) => {
-                    assert_eq!(
-                        (ports.local, ports.remote, ports.is_udp),
-                        expected,
-                        "{text}"
-                    );
+                    assert_eq!((ports.local, ports.remote, ports.is_udp), expected, "{text}");
                 }
                 (Err(problem), Err(expected)) => assert!(problem.contains(expected), "{problem}"),
                 (found, _) => panic!("{text}: {found:?}"),

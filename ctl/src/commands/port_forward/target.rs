@@ -50,9 +50,7 @@ impl Container {
     }
 
     async fn check(&self) -> Result<(), Error> {
-        let processes = ListProcessesRequest {
-            ps_args: vec!["-opid".to_owned()],
-        };
+        let processes = ListProcessesRequest { ps_args: vec!["-opid".to_owned()] };
         let (_, connection) = self.connection.lock().await.clone();
         let mut client = connection.container(&self.key)?;
         client.list_processes(processes).await?;
@@ -117,9 +115,7 @@ impl Target {
             is_udp: self.ports.is_udp,
             port: self.ports.remote.into(),
         });
-        let start = ForwardRequest {
-            request: Some(start),
-        };
+        let start = ForwardRequest { request: Some(start) };
         // The first message is sent with the request.
         drop(requests.try_send(start));
         let responses = client.forward(ReceiverStream::new(receiver)).await?;
@@ -138,7 +134,5 @@ fn is_lost(status: &Status) -> bool {
 
 /// Data for the program.
 pub(super) fn data(bytes: &[u8]) -> ForwardRequest {
-    ForwardRequest {
-        request: Some(Request::Data(bytes.to_owned())),
-    }
+    ForwardRequest { request: Some(Request::Data(bytes.to_owned())) }
 }

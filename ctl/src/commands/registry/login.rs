@@ -76,10 +76,8 @@ async fn check(
         let checked = client.login(registry, credentials).await;
         return checked.map_err(|error| error.to_string());
     };
-    let request = LoginRequest {
-        registry: registry.to_owned(),
-        credentials: super::json(credentials),
-    };
+    let request =
+        LoginRequest { registry: registry.to_owned(), credentials: super::json(credentials) };
     let checked = images.login(request).await;
     let checked = checked.map_err(|status| status.message().to_owned())?;
     let checked = serde_json::from_slice(&checked.into_inner().credentials);

@@ -45,11 +45,7 @@ use crate::output::change_plan::PlanFlags;
 )]
 pub(crate) struct Create {
     /// Image, and a command that replaces the image's command
-    #[arg(
-        required = true,
-        trailing_var_arg = true,
-        value_name = "IMAGE [COMMAND] [ARG]"
-    )]
+    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE [COMMAND] [ARG]")]
     words: Vec<String>,
     /// Service name [default: a random name]
     #[arg(long)]
@@ -126,9 +122,7 @@ impl Create {
         env::warn_unset(&self.lists.env);
         let mut spec = self.into_spec(|name| std::env::var(name).ok())?;
         let connection = host.connect().await?;
-        Changes::find(&connection, &secrets, &configs)
-            .await?
-            .apply(&mut spec);
+        Changes::find(&connection, &secrets, &configs).await?.apply(&mut spec);
         super::release::check_managers(&connection, std::slice::from_ref(&spec)).await?;
         let request = CreateServiceRequest {
             spec: Some((&spec).into()),
@@ -141,10 +135,7 @@ impl Create {
             return plan.print(planned.into_inner().plan);
         }
         let created = control.create_service(request).await?.into_inner();
-        created
-            .warnings
-            .iter()
-            .for_each(|warning| output::note(format!("warning: {warning}")));
+        created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
         let service = Service::try_from(created.service.unwrap_or_default())?;
         local_ports::warn(&connection, &service).await;
         crate::commands::route::report(&connection, std::slice::from_ref(&service.spec)).await;

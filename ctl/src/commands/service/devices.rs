@@ -41,14 +41,10 @@ impl DeviceUpdateFlags {
     pub(super) fn apply(&self, task: &mut TaskSpec) {
         let container = &mut task.container;
         let (removed, new) = (&self.device_rm, &self.device_add);
-        replace(&mut container.devices, removed, new, |device| {
-            &device.path_on_host
-        });
+        replace(&mut container.devices, removed, new, |device| &device.path_on_host);
         let (removed, new) = (&self.device_cgroup_rule_rm, &self.device_cgroup_rule_add);
         change(&mut container.device_cgroup_rules, removed, new);
-        container
-            .sysctls
-            .retain(|name, _| !self.sysctl_rm.contains(name));
+        container.sysctls.retain(|name, _| !self.sysctl_rm.contains(name));
         container.sysctls.extend(sysctls(&self.sysctl_add));
         let generic = &mut task.resources.reservations.generic.0;
         generic.retain(|kind, _| !self.generic_resource_rm.contains(kind));

@@ -55,10 +55,9 @@ impl Exec {
                 Error::Program { code, reason } if reason.is_empty() => {
                     Error::Program { code, reason }
                 }
-                Error::Program { code, reason } => Error::Program {
-                    code,
-                    reason: format!("{name}: {reason}"),
-                },
+                Error::Program { code, reason } => {
+                    Error::Program { code, reason: format!("{name}: {reason}") }
+                }
                 error => Error::Failed(format!("{name}: {error}")),
             })
         });
@@ -101,10 +100,8 @@ async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Er
     let mut control = connection.control();
     let key = service.to_owned();
     control.get_service(GetServiceRequest { key }).await?;
-    let request = ListTasksRequest {
-        services: vec![service.to_owned()],
-        ..ListTasksRequest::default()
-    };
+    let request =
+        ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
     let tasks = control.list_tasks(request).await?.into_inner().tasks;
     let tasks = tasks.into_iter().map(Task::try_from);
     let mut tasks = tasks.collect::<Result<Vec<Task>, _>>()?;
@@ -126,11 +123,7 @@ struct Lines<'a> {
 
 impl<'a> Lines<'a> {
     fn new(stream: Stream, prefix: &'a str) -> Self {
-        Self {
-            stream,
-            prefix,
-            line: vec![],
-        }
+        Self { stream, prefix, line: vec![] }
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -200,10 +200,7 @@ fn apply_counts(
     max_concurrent: Option<u64>,
 ) -> Result<(), Error> {
     match mode {
-        ServiceMode::ReplicatedJob {
-            max_concurrent: at_once,
-            total_completions: total,
-        } => {
+        ServiceMode::ReplicatedJob { max_concurrent: at_once, total_completions: total } => {
             // Equal numbers stay equal unless both are given.
             let is_parallel = at_once == total;
             if let Some(replicas) = replicas {
@@ -319,10 +316,7 @@ impl RollbackFlags {
             RollbackActionFlag::Continue => FailureAction::Continue,
         });
         set(&mut config.failure_action, action);
-        set(
-            &mut config.max_failure_ratio,
-            self.rollback_max_failure_ratio,
-        );
+        set(&mut config.max_failure_ratio, self.rollback_max_failure_ratio);
         set(&mut config.order, self.rollback_order.map(order));
     }
 }

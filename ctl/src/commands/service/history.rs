@@ -23,8 +23,6 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        self.flags
-            .run(&host.connect().await?, Of::Service(self.service))
-            .await
+        self.flags.run(&host.connect().await?, Of::Service(self.service)).await
     }
 }

@@ -71,10 +71,11 @@ mod tests {
         let name: Reference = format!("web:1@{digest}").parse().unwrap();
         let holder = |number: u128| {
             let mut node = testing::node(number);
-            node.description.as_mut().unwrap().images.push(NodeImage {
-                digests: vec![digest.clone()],
-                ..NodeImage::default()
-            });
+            node.description
+                .as_mut()
+                .unwrap()
+                .images
+                .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
             node
         };
         let (other, mut down, mut old) = (testing::node(2), testing::node(3), testing::node(4));

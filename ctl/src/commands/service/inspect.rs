@@ -115,10 +115,7 @@ fn reshape_mount(mount: &mut Map<String, Value>) {
     let size = mount.shift_remove("TmpfsSizeBytes").unwrap_or_default();
     let mode = mount.shift_remove("TmpfsMode").unwrap_or_default();
     if mount.get("Type").and_then(Value::as_str) == Some("tmpfs") {
-        mount.insert(
-            "TmpfsOptions".to_owned(),
-            json!({ "SizeBytes": size, "Mode": mode }),
-        );
+        mount.insert("TmpfsOptions".to_owned(), json!({ "SizeBytes": size, "Mode": mode }));
     }
 }
 
@@ -139,10 +136,7 @@ mod tests {
             (Timestamp::from_secs(60), json!("1970-01-01T00:01:00Z")),
         ] {
             let service = Service {
-                update_status: Some(UpdateStatus {
-                    completed_at,
-                    ..UpdateStatus::default()
-                }),
+                update_status: Some(UpdateStatus { completed_at, ..UpdateStatus::default() }),
                 ..Service::new(ServiceId::from_number(1), ServiceSpec::default())
             };
             assert_eq!(object(&service)["UpdateStatus"]["CompletedAt"], expected);
@@ -151,10 +145,7 @@ mod tests {
 
     #[test]
     fn object_matches_docker() {
-        let mut spec = ServiceSpec {
-            name: "web".into(),
-            ..ServiceSpec::default()
-        };
+        let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
         let task = Arc::make_mut(&mut spec.task);
         task.placement.preferences = vec!["node.labels.zone".into()];
         task.container.mounts = vec![Mount {

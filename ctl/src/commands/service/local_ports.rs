@@ -72,9 +72,6 @@ mod tests {
         ];
         let found: Vec<String> = warnings(&[&port(8080)], &containers).collect();
         assert_eq!(found.len(), 1);
-        assert!(
-            found[0].contains("8080/tcp reach container web"),
-            "{found:?}"
-        );
+        assert!(found[0].contains("8080/tcp reach container web"), "{found:?}");
     }
 }

@@ -122,10 +122,7 @@ impl Logs {
         connection: &Connection,
         options: LogOptions,
     ) -> Result<Streaming<ServiceLogsResponse>, Error> {
-        let request = ServiceLogsRequest {
-            keys: self.keys.clone(),
-            options: Some(options),
-        };
+        let request = ServiceLogsRequest { keys: self.keys.clone(), options: Some(options) };
         let batches = connection.control().service_logs(request).await?;
         Ok(batches.into_inner())
     }
@@ -173,9 +170,7 @@ impl Logs {
         // An origin is only recognizable at the start of a line.
         let is_open = line.is_partial && origin.is_empty();
         let end = if is_open { "" } else { "\n" };
-        Ok(output::container_text(
-            stream, &prefix, &line.line, end, self.raw,
-        )?)
+        Ok(output::container_text(stream, &prefix, &line.line, end, self.raw)?)
     }
 
     async fn origin(
@@ -193,11 +188,7 @@ impl Logs {
     /// `service.slot.task@node`, padded to align the lines.
     fn prefix(&self, names: &mut Names, line: &LogLine) -> String {
         let short = |id: &str| {
-            if self.no_trunc {
-                id.to_owned()
-            } else {
-                truncate(id, ID_LEN)
-            }
+            if self.no_trunc { id.to_owned() } else { truncate(id, ID_LEN) }
         };
         let task = names.tasks.get(&line.task_id).filter(|_| !self.no_resolve);
         let mut name = match task {
@@ -217,9 +208,7 @@ impl Logs {
 
 /// `name=value,name=value` and a space, as in Docker.
 fn details(details: &types::Labels) -> String {
-    let details = details
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"));
+    let details = details.iter().map(|(name, value)| format!("{name}={value}"));
     let mut text = details.collect::<Vec<_>>().join(",");
     if !text.is_empty() {
         text.push(' ');
@@ -248,23 +237,14 @@ impl Names {
     async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
         let mut control = connection.control();
         if !self.nodes.contains_key(&line.node_id) {
-            for view in control
-                .list_nodes(ListNodesRequest::default())
-                .await?
-                .into_inner()
-                .nodes
-            {
+            for view in control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes {
                 let node = Node::try_from(view.node.unwrap_or_default())?;
                 self.nodes.insert(node.id.to_string(), node.hostname());
             }
-            self.nodes
-                .entry(line.node_id.clone())
-                .or_insert_with(|| line.node_id.clone());
+            self.nodes.entry(line.node_id.clone()).or_insert_with(|| line.node_id.clone());
         }
         if !self.tasks.contains_key(&line.task_id) {
-            let service = GetServiceRequest {
-                key: line.service_id.clone(),
-            };
+            let service = GetServiceRequest { key: line.service_id.clone() };
             // A removed service no longer has names.
             if control.get_service(service).await.is_ok() {
                 let request = ListTasksRequest {
@@ -278,9 +258,7 @@ impl Names {
                 }
             }
             let unknown = || truncate(&line.service_id, ID_LEN);
-            self.tasks
-                .entry(line.task_id.clone())
-                .or_insert_with(unknown);
+            self.tasks.entry(line.task_id.clone()).or_insert_with(unknown);
         }
         Ok(())
     }
@@ -299,9 +277,7 @@ mod tests {
     }
 
     fn parse(flags: &[&str]) -> Logs {
-        Line::try_parse_from(["logs"].iter().chain(flags).chain(&["web"]))
-            .unwrap()
-            .logs
+        Line::try_parse_from(["logs"].iter().chain(flags).chain(&["web"])).unwrap().logs
     }
 
     #[test]
@@ -318,27 +294,14 @@ mod tests {
         for (flags, expected) in [
             (vec![], "web.1.tttttttttttt@alpha".to_owned()),
             (vec!["--no-task-ids"], "web.1@alpha".to_owned()),
-            (
-                vec!["--no-trunc"],
-                format!("web.1.{}@alpha", "t".repeat(25)),
-            ),
-            (
-                vec!["--no-resolve"],
-                "ssssssssssss.tttttttttttt@nnnnnnnnnnnn".to_owned(),
-            ),
+            (vec!["--no-trunc"], format!("web.1.{}@alpha", "t".repeat(25))),
+            (vec!["--no-resolve"], "ssssssssssss.tttttttttttt@nnnnnnnnnnnn".to_owned()),
         ] {
             names.width = 0;
-            assert_eq!(
-                parse(&flags).prefix(&mut names, &line),
-                expected,
-                "{flags:?}"
-            );
+            assert_eq!(parse(&flags).prefix(&mut names, &line), expected, "{flags:?}");
         }
         names.width = 15;
-        assert_eq!(
-            parse(&["--no-task-ids"]).prefix(&mut names, &line),
-            "web.1@alpha    "
-        );
+        assert_eq!(parse(&["--no-task-ids"]).prefix(&mut names, &line), "web.1@alpha    ");
     }
 
     #[test]

@@ -43,11 +43,8 @@ impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::SERVICE)?;
         let mut control = host.connect().await?.control();
-        let views = control
-            .list_services(ListServicesRequest { filters })
-            .await?
-            .into_inner()
-            .services;
+        let views =
+            control.list_services(ListServicesRequest { filters }).await?.into_inner().services;
         print(&self.list, views)
     }
 }
@@ -59,14 +56,7 @@ pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Err
 fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
     let is_for_people = is_default_table(list.format.as_ref());
     let mut services = vec![];
-    for ServiceView {
-        service,
-        running_tasks,
-        desired_tasks,
-        completed_tasks,
-        job: _,
-    } in views
-    {
+    for ServiceView { service, running_tasks, desired_tasks, completed_tasks, job: _ } in views {
         let service = Service::try_from(service.unwrap_or_default())?;
         // Programs expect only Docker's additions to the numbers.
         let replicas = match service.trial_position().filter(|_| is_for_people) {
@@ -82,12 +72,7 @@ fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
         row(
             &COLUMNS,
             [
-                if list.quiet {
-                    id
-                } else {
-                    truncate(&id, ID_LEN)
-                }
-                .into(),
+                if list.quiet { id } else { truncate(&id, ID_LEN) }.into(),
                 spec.name.as_str().into(),
                 spec.mode.as_str().into(),
                 replicas.into(),
@@ -119,9 +104,7 @@ fn ports(service: &Service) -> String {
 /// The numbers of running and desired tasks, and of those that a job has completed.
 fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> String {
     let total = match service.spec.mode {
-        ServiceMode::ReplicatedJob {
-            total_completions, ..
-        } => Some(total_completions),
+        ServiceMode::ReplicatedJob { total_completions, .. } => Some(total_completions),
         ServiceMode::GlobalJob {} => Some(desired + completed),
         ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
     };
@@ -143,11 +126,7 @@ mod tests {
     use crate::output::format::list;
 
     fn view(number: u128, name: &str, mode: ServiceMode, max_replicas: u64) -> ServiceView {
-        let mut spec = ServiceSpec {
-            name: name.into(),
-            mode,
-            ..ServiceSpec::default()
-        };
+        let mut spec = ServiceSpec { name: name.into(), mode, ..ServiceSpec::default() };
         let task = Arc::make_mut(&mut spec.task);
         task.container.image = "registry:5000/web:1@sha256:00".into();
         task.placement.max_replicas = max_replicas;
@@ -164,10 +143,7 @@ mod tests {
     #[test]
     fn table_matches_docker() {
         let replicated = ServiceMode::Replicated { replicas: 3 };
-        let job = ServiceMode::ReplicatedJob {
-            max_concurrent: 3,
-            total_completions: 10,
-        };
+        let job = ServiceMode::ReplicatedJob { max_concurrent: 3, total_completions: 10 };
         let views = vec![
             view(1, "web10", replicated, 2),
             view(2, "web2", replicated, 0),
@@ -175,13 +151,7 @@ mod tests {
             view(4, "migrate", job, 0),
         ];
         assert_eq!(
-            list(
-                &COLUMNS,
-                rows(views, &ListFlags::default()).unwrap(),
-                None,
-                false
-            )
-            .unwrap(),
+            list(&COLUMNS, rows(views, &ListFlags::default()).unwrap(), None, false).unwrap(),
             "ID             NAME      MODE             REPLICAS               IMAGE                 PORTS\n\
              000000000000   agent     global           1/3                    registry:5000/web:1\n\
              000000000000   migrate   replicated-job   1/3 (2/10 completed)   registry:5000/web:1\n\

@@ -33,10 +33,7 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
             page.line(format_args!(" Replicas:\t{replicas}"));
         }
         ServiceMode::Global {} => page.line("Service Mode:\tGlobal"),
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             page.line("Service Mode:\tReplicatedJob");
             page.line(format_args!(" Concurrent:\t{max_concurrent}"));
             page.line(format_args!(" Completions:\t{total_completions}"));
@@ -89,16 +86,10 @@ impl Page {
         self.line("UpdateStatus:");
         self.line(format_args!(" State:\t\t{}", update_state(status.state)));
         if status.started_at.is_set() {
-            self.line(format_args!(
-                " Started:\t{}",
-                human::ago(now, status.started_at)
-            ));
+            self.line(format_args!(" Started:\t{}", human::ago(now, status.started_at)));
         }
         if status.completed_at.is_set() {
-            self.line(format_args!(
-                " Completed:\t{}",
-                human::ago(now, status.completed_at)
-            ));
+            self.line(format_args!(" Completed:\t{}", human::ago(now, status.completed_at)));
         }
         self.line(format_args!(" Message:\t{}", status.message));
     }
@@ -106,20 +97,12 @@ impl Page {
     fn release(&mut self, service: &Service, now: Timestamp) {
         if let Some(position) = service.trial_position() {
             self.line(format_args!("Trial:\t\t{position}"));
-            self.line(format_args!(
-                " Stable:\t{}",
-                service.stable_spec().task.container.image
-            ));
-            self.line(format_args!(
-                " Candidate:\t{}",
-                service.spec.task.container.image
-            ));
+            self.line(format_args!(" Stable:\t{}", service.stable_spec().task.container.image));
+            self.line(format_args!(" Candidate:\t{}", service.spec.task.container.image));
         }
         if let Some((settings, scaling)) = service.spec.autoscale().zip(service.scaling.as_ref()) {
-            let targets = [
-                (settings.nano_cpus, "CPUs"),
-                (settings.nano_rps, "requests per second"),
-            ];
+            let targets =
+                [(settings.nano_cpus, "CPUs"), (settings.nano_rps, "requests per second")];
             let targets = targets
                 .iter()
                 .filter(|(nanos, _)| *nanos > 0)
@@ -129,10 +112,7 @@ impl Page {
                 "Autoscale:\t{} to {}, {target} per task",
                 settings.min, settings.max
             ));
-            self.line(format_args!(
-                " Cooldown:\t{}",
-                go_duration(settings.cooldown)
-            ));
+            self.line(format_args!(" Cooldown:\t{}", go_duration(settings.cooldown)));
             self.line(format_args!(" Scaled:\t{}", human::ago(now, scaling.since)));
             self.line(format_args!(" Reason:\t{}", scaling.reason));
             if !scaling.problem.is_empty() {
@@ -143,10 +123,7 @@ impl Page {
         if rebalancing.is_active() {
             self.line("Rebalancing:\tin progress");
         } else if now < rebalancing.rests_until {
-            self.line(format_args!(
-                "Rebalancing:\tresting, because {}",
-                rebalancing.error
-            ));
+            self.line(format_args!("Rebalancing:\tresting, because {}", rebalancing.error));
         }
     }
 
@@ -184,10 +161,7 @@ impl Page {
         let placement = &task.placement;
         self.line("Placement:");
         if !placement.constraints.is_empty() {
-            self.line(format_args!(
-                " Constraints:\t[{}]",
-                joined(&placement.constraints)
-            ));
+            self.line(format_args!(" Constraints:\t[{}]", joined(&placement.constraints)));
         }
         if !placement.preferences.is_empty() {
             let preferences = placement.preferences.iter();
@@ -195,10 +169,7 @@ impl Page {
             self.line(format_args!(" Preferences:\t[{preferences}]"));
         }
         if placement.max_replicas != 0 {
-            self.line(format_args!(
-                " Max Replicas Per Node:\t{}",
-                placement.max_replicas
-            ));
+            self.line(format_args!(" Max Replicas Per Node:\t{}", placement.max_replicas));
         }
     }
 
@@ -218,14 +189,8 @@ impl Page {
             self.line(format_args!(" Delay:\t\t{}", go_duration(config.delay)));
         }
         self.line(format_args!(" On failure:\t{action}"));
-        self.line(format_args!(
-            " Monitoring Period: {}",
-            go_duration(config.monitor)
-        ));
-        self.line(format_args!(
-            " Max failure ratio: {}",
-            config.max_failure_ratio
-        ));
+        self.line(format_args!(" Monitoring Period: {}", go_duration(config.monitor)));
+        self.line(format_args!(" Max failure ratio: {}", config.max_failure_ratio));
         self.line(format_args!(" Update order:      {order}"));
     }
 
@@ -292,10 +257,7 @@ impl Page {
             self.line(format_args!(" Host:\t\t{host}"));
         }
         for ulimit in &container.ulimits {
-            self.line(format_args!(
-                " Ulimit:\t{}={}:{}",
-                ulimit.name, ulimit.soft, ulimit.hard
-            ));
+            self.line(format_args!(" Ulimit:\t{}={}:{}", ulimit.name, ulimit.soft, ulimit.hard));
         }
         if !container.mounts.is_empty() {
             self.line("Mounts:");
@@ -347,10 +309,7 @@ impl Page {
             ));
         }
         if amounts.memory_bytes != 0 {
-            self.line(format_args!(
-                "  Memory:\t{}",
-                human::memory(amounts.memory_bytes)
-            ));
+            self.line(format_args!("  Memory:\t{}", human::memory(amounts.memory_bytes)));
         }
         for (kind, amount) in &amounts.generic.0 {
             self.line(format_args!("  {kind}:\t\t{amount}"));
@@ -396,10 +355,7 @@ mod tests {
 
     #[test]
     fn page_matches_docker() {
-        let mut spec = ServiceSpec {
-            name: "web".into(),
-            ..ServiceSpec::default()
-        };
+        let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
         spec.labels.insert("owner".into(), "ops".into());
         let task = Arc::make_mut(&mut spec.task);
         task.container.image = "web:1".into();
@@ -411,11 +367,8 @@ mod tests {
             name: "local".into(),
             options: [("max-size".into(), "1m".into())].into(),
         });
-        task.container.mounts = vec![Mount {
-            source: "/a".into(),
-            target: "/b".into(),
-            ..Mount::default()
-        }];
+        task.container.mounts =
+            vec![Mount { source: "/a".into(), target: "/b".into(), ..Mount::default() }];
         let service = Service {
             update_status: Some(UpdateStatus {
                 state: UpdateState::Completed,

@@ -74,10 +74,7 @@ impl Progress {
         let service = Service::try_from(service.service.unwrap_or_default())?;
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
-            task.current
-                && failed
-                    .iter()
-                    .any(|state| u32::from(state.number()) == task.state)
+            task.current && failed.iter().any(|state| u32::from(state.number()) == task.state)
         };
         let failed = view.tasks.iter().filter(has_failed).map(|task| {
             let node = if task.slot == 0 { &*task.node_id } else { "" };
@@ -87,56 +84,33 @@ impl Progress {
         let mut tasks: BTreeMap<(u64, String), Vec<Task>> = BTreeMap::new();
         for task in view.tasks {
             // A global service has one slot per node.
-            let node = if task.slot == 0 {
-                task.node_id.clone()
-            } else {
-                String::new()
-            };
-            tasks
-                .entry((task.slot, node))
-                .or_default()
-                .push(Task::read(task));
+            let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
+            tasks.entry((task.slot, node)).or_default().push(Task::read(task));
         }
         let slots: Vec<Slot> = tasks.into_values().map(|tasks| slot(&tasks)).collect();
         let desired = match service.spec.mode {
-            ServiceMode::ReplicatedJob {
-                total_completions, ..
-            } => usize::try_from(total_completions).unwrap_or(usize::MAX),
+            ServiceMode::ReplicatedJob { total_completions, .. } => {
+                usize::try_from(total_completions).unwrap_or(usize::MAX)
+            }
             ServiceMode::GlobalJob {} => slots.len(),
             ServiceMode::Replicated { .. } | ServiceMode::Global {} => desired,
         };
-        Ok(Some(Self {
-            service,
-            desired,
-            stable,
-            slots,
-            failed,
-        }))
+        Ok(Some(Self { service, desired, stable, slots, failed }))
     }
 
     /// Number of slots that run the current spec.
     pub(crate) fn running(&self) -> usize {
-        self.slots
-            .iter()
-            .filter(|slot| slot.stage == SlotState::Running)
-            .count()
+        self.slots.iter().filter(|slot| slot.stage == SlotState::Running).count()
     }
 
     /// Number of slots that ended.
     pub(crate) fn ended(&self) -> usize {
-        self.slots
-            .iter()
-            .filter(|slot| slot.stage == SlotState::Ended)
-            .count()
+        self.slots.iter().filter(|slot| slot.stage == SlotState::Ended).count()
     }
 
     /// Determines the overall state.
     pub(crate) fn convergence(&self) -> Convergence {
-        let state = self
-            .service
-            .update_status
-            .as_ref()
-            .map(|status| status.state);
+        let state = self.service.update_status.as_ref().map(|status| status.state);
         match state {
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Convergence::Paused,
             Some(
@@ -197,11 +171,7 @@ impl Progress {
     pub(crate) fn release(&self) -> Option<String> {
         if self.service.open_trial().is_some() {
             let status = self.service.update_status.as_ref();
-            return Some(
-                status
-                    .map_or("update in progress", |it| &it.message)
-                    .to_owned(),
-            );
+            return Some(status.map_or("update in progress", |it| &it.message).to_owned());
         }
         let last = self.service.rebalancing.moves.last()?;
         Some(format!("moving {}.{}", self.service.spec.name, last.slot))
@@ -209,10 +179,7 @@ impl Progress {
 
     /// Status message of the update.
     pub(crate) fn update_message(&self) -> &str {
-        self.service
-            .update_status
-            .as_ref()
-            .map_or("", |status| &status.message)
+        self.service.update_status.as_ref().map_or("", |status| &status.message)
     }
 
     /// Reasons why tasks are not running or were restarted, with the stage of their slots, the most
@@ -229,10 +196,7 @@ impl Progress {
 
     /// True if all ended tasks completed successfully.
     pub(crate) fn completed_successfully(&self) -> bool {
-        let mut ended = self
-            .slots
-            .iter()
-            .filter(|slot| slot.stage == SlotState::Ended);
+        let mut ended = self.slots.iter().filter(|slot| slot.stage == SlotState::Ended);
         ended.all(|slot| slot.state == TaskState::Complete)
     }
 
@@ -252,10 +216,7 @@ struct Task {
 impl Task {
     fn read(task: TaskProgress) -> Self {
         let state = |number: u32| {
-            u16::try_from(number)
-                .ok()
-                .and_then(TaskState::from_number)
-                .unwrap_or_default()
+            u16::try_from(number).ok().and_then(TaskState::from_number).unwrap_or_default()
         };
         Self {
             state: state(task.state),
@@ -269,9 +230,7 @@ impl Task {
 fn slot(tasks: &[Task]) -> Slot {
     let live = || tasks.iter().filter(|task| task.runnable);
     // The newest task with the current spec represents the slot.
-    let shown = live()
-        .rfind(|task| task.current)
-        .or_else(|| live().next_back());
+    let shown = live().rfind(|task| task.current).or_else(|| live().next_back());
     let stage = match shown {
         None => SlotState::Ended,
         Some(task) if task.state == TaskState::Running && live().all(|task| task.current) => {

@@ -30,9 +30,7 @@ impl Promote {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         for service in promote(&connection, Of::Service(self.service), self.all).await? {
-            self.wait
-                .wait(&connection, &service, Operation::Update)
-                .await?;
+            self.wait.wait(&connection, &service, Operation::Update).await?;
         }
         Ok(())
     }
@@ -44,15 +42,8 @@ pub(crate) async fn promote(
     of: Of,
     all: bool,
 ) -> Result<Vec<Service>, Error> {
-    let response = connection
-        .control()
-        .promote(PromoteRequest { of: Some(of), all })
-        .await?;
-    let services = response
-        .into_inner()
-        .services
-        .into_iter()
-        .map(Service::try_from);
+    let response = connection.control().promote(PromoteRequest { of: Some(of), all }).await?;
+    let services = response.into_inner().services.into_iter().map(Service::try_from);
     let services: Vec<Service> = services.collect::<Result<_, _>>()?;
     for service in &services {
         output::line(&service.spec.name)?;

@@ -29,10 +29,7 @@ impl Ps {
         let mut found = vec![];
         let mut errors = vec![];
         for key in self.services {
-            match control
-                .get_service(GetServiceRequest { key: key.clone() })
-                .await
-            {
+            match control.get_service(GetServiceRequest { key: key.clone() }).await {
                 Ok(_) => found.push(key),
                 Err(status) => errors.push(status.into()),
             }

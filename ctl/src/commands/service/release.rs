@@ -46,10 +46,7 @@ impl ReleaseFlags {
     pub(crate) fn apply(self, spec: &mut ServiceSpec) {
         for (key, value) in [
             (UPDATE_STEPS, self.update_steps),
-            (
-                UPDATE_MATCH,
-                (!self.update_match.is_empty()).then(|| self.update_match.join(" ")),
-            ),
+            (UPDATE_MATCH, (!self.update_match.is_empty()).then(|| self.update_match.join(" "))),
             (UPDATE_MAX_ERROR_RATE, self.update_max_error_rate),
             (UPDATE_LISTEN_TIMEOUT, self.update_listen_timeout),
             (AUTOSCALE, self.autoscale),
@@ -78,9 +75,7 @@ pub(super) fn change_routes(
         .map_err(|problem| Error::Failed(format!("label {ROUTE}: {problem}")))?;
     for text in removed {
         let name = host_and_path(text.split(',').next().unwrap_or_default()).ok();
-        let found = routes
-            .iter()
-            .position(|it| Some((it.host.clone(), it.path.clone())) == name);
+        let found = routes.iter().position(|it| Some((it.host.clone(), it.path.clone())) == name);
         routes.remove(found.ok_or_else(|| {
             Error::Failed(format!("service {} has no route {text:?}", spec.name))
         })?);

@@ -49,10 +49,7 @@ impl ResourceFlags {
         set(&mut resources.limits.memory_bytes, self.limit_memory);
         set(&mut resources.limits.pids, self.limit_pids);
         set(&mut resources.reservations.nano_cpus, self.reserve_cpu);
-        set(
-            &mut resources.reservations.memory_bytes,
-            self.reserve_memory,
-        );
+        set(&mut resources.reservations.memory_bytes, self.reserve_memory);
         set(&mut resources.swap_bytes, self.memory_swap.map(Some));
         self.rates.apply(resources);
         self.weights.apply(resources);

@@ -37,8 +37,6 @@ impl Rollback {
         let update = self.to.map_or(SpecUpdate::Previous, SpecUpdate::Deployment);
         let service = write(&connection, &self.service, &update, ImageFlags::default()).await?;
         output::line(&self.service)?;
-        self.wait
-            .wait(&connection, &service, Operation::Rollback)
-            .await
+        self.wait.wait(&connection, &service, Operation::Rollback).await
     }
 }

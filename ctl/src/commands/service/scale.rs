@@ -49,11 +49,7 @@ impl Scale {
             }
         }
         for service in scaled {
-            if let Err(error) = self
-                .wait
-                .wait(&connection, &service, Operation::Scale)
-                .await
-            {
+            if let Err(error) = self.wait.wait(&connection, &service, Operation::Scale).await {
                 errors.push(error);
             }
         }
@@ -69,13 +65,7 @@ async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Serv
         super::release::check_scalable(&service.spec)?;
         return Ok(service);
     }
-    write(
-        connection,
-        key,
-        &SpecUpdate::Change(&change),
-        ImageFlags::default(),
-    )
-    .await
+    write(connection, key, &SpecUpdate::Change(&change), ImageFlags::default()).await
 }
 
 pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
@@ -86,10 +76,7 @@ pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Err
             Ok(())
         }
         // As with the flag `--replicas`, equal numbers stay equal.
-        ServiceMode::ReplicatedJob {
-            max_concurrent,
-            total_completions,
-        } => {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             if max_concurrent == total_completions {
                 *max_concurrent = count;
             }

@@ -198,10 +198,7 @@ impl Update {
 
     /// Replaces network names by IDs, because specs contain only IDs.
     async fn resolve_networks(&mut self, connection: &Connection) -> Result<(), Error> {
-        let added = self
-            .network_add
-            .iter_mut()
-            .map(|network| &mut network.target);
+        let added = self.network_add.iter_mut().map(|network| &mut network.target);
         for key in self.network_rm.iter_mut().chain(added) {
             let given = key.to_string();
             let request = GetNetworkRequest { key: given.clone() };
@@ -234,17 +231,11 @@ impl Update {
 
     fn apply_to_task(&self, task: &mut TaskSpec) -> Result<(), Error> {
         let placement = &mut task.placement;
-        change(
-            &mut placement.constraints,
-            &self.constraint_rm,
-            &self.constraint_add,
-        );
+        change(&mut placement.constraints, &self.constraint_rm, &self.constraint_add);
         let (removed, new) = (&self.placement_pref_rm, &self.placement_pref_add);
         change(&mut placement.preferences, removed, new);
         let networks = &mut task.networks;
-        replace(networks, &self.network_rm, &self.network_add, |network| {
-            &network.target
-        });
+        replace(networks, &self.network_rm, &self.network_add, |network| &network.target);
         task.force_update += u64::from(self.force);
         let container = &mut task.container;
         if let Some(image) = &self.image {
@@ -255,12 +246,9 @@ impl Update {
         }
         let (removed, new) = (&self.container_label_rm, &self.container_label_add);
         change_labels(&mut container.labels, removed, new);
-        container.env.retain(|known| {
-            !self
-                .env_rm
-                .iter()
-                .any(|removed| env::name(known) == removed)
-        });
+        container
+            .env
+            .retain(|known| !self.env_rm.iter().any(|removed| env::name(known) == removed));
         let local = |name: &str| std::env::var(name).ok();
         let mut variables = std::mem::take(&mut container.env);
         for flag in &self.env_add {
@@ -273,12 +261,7 @@ impl Update {
             &[&self.mount_add[..], &self.volume[..]].concat(),
             |mount| &mount.target,
         );
-        replace(
-            &mut container.ulimits,
-            &self.ulimit_rm,
-            &self.ulimit_add,
-            |ulimit| &ulimit.name,
-        );
+        replace(&mut container.ulimits, &self.ulimit_rm, &self.ulimit_add, |ulimit| &ulimit.name);
         change(&mut container.groups, &self.group_rm, &self.group_add);
         self.dns.apply(container);
         change_capabilities(

@@ -30,10 +30,7 @@ pub(crate) async fn write(
     let mut tries = 0;
     loop {
         let request = Box::pin(request(connection, key, what, image)).await?;
-        match Box::pin(control.update_service(request))
-            .await
-            .map_err(Error::from)
-        {
+        match Box::pin(control.update_service(request)).await.map_err(Error::from) {
             Ok(response) => {
                 let response = response.into_inner();
                 for warning in response.warnings {
@@ -70,9 +67,7 @@ pub(crate) async fn plan(
     let mut control = connection.control();
     let mut tries = 0;
     loop {
-        let change = Some(Change::Update(
-            Box::pin(request(connection, key, what, image)).await?,
-        ));
+        let change = Some(Change::Update(Box::pin(request(connection, key, what, image)).await?));
         let planned = Box::pin(control.plan_service(PlanServiceRequest { change })).await;
         match planned.map_err(Error::from) {
             Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
@@ -110,16 +105,7 @@ async fn request(
 }
 
 pub(crate) async fn read(connection: &Connection, key: &str) -> Result<Service, Error> {
-    let request = GetServiceRequest {
-        key: key.to_owned(),
-    };
-    let view = connection
-        .control()
-        .get_service(request)
-        .await?
-        .into_inner()
-        .service;
-    Ok(Service::try_from(
-        view.and_then(|view| view.service).unwrap_or_default(),
-    )?)
+    let request = GetServiceRequest { key: key.to_owned() };
+    let view = connection.control().get_service(request).await?.into_inner().service;
+    Ok(Service::try_from(view.and_then(|view| view.service).unwrap_or_default())?)
 }

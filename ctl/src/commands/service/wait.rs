@@ -129,14 +129,8 @@ pub(crate) async fn watch(
 ) -> Result<(), Error> {
     let name = &service.spec.name;
     let operation = operation.for_service(service);
-    let request = WatchServiceRequest {
-        key: service.id.to_string(),
-    };
-    let mut views = connection
-        .control()
-        .watch_service(request)
-        .await?
-        .into_inner();
+    let request = WatchServiceRequest { key: service.id.to_string() };
+    let mut views = connection.control().watch_service(request).await?.into_inner();
     let monitor = match operation {
         Operation::Rollback => service.spec.rollback_config.monitor,
         _ => service.spec.update_config.monitor,
@@ -247,17 +241,11 @@ fn finish(
         }
         Convergence::Ended if progress.completed_successfully() => {
             let (ended, desired) = (progress.ended(), progress.desired);
-            display.print(&format!(
-                "{ended} of {desired} tasks of service {name} have completed"
-            ));
+            display.print(&format!("{ended} of {desired} tasks of service {name} have completed"));
             Ok(())
         }
         Convergence::Ended => {
-            let reason = progress
-                .reasons()
-                .first()
-                .map_or("", |(_, reason)| reason)
-                .to_owned();
+            let reason = progress.reasons().first().map_or("", |(_, reason)| reason).to_owned();
             Err(Error::Failed(format!(
                 "{} of {} tasks of service {name} ended and will not be restarted: {reason}",
                 progress.ended(),
@@ -274,16 +262,12 @@ fn finish(
                 Operation::Rollback => "rollback",
                 _ => "update",
             };
-            Err(Error::Failed(format!(
-                "service {what} paused: {}",
-                progress.update_message()
-            )))
+            Err(Error::Failed(format!("service {what} paused: {}", progress.update_message())))
         }
         Convergence::RolledBack => match operation {
             Operation::Rollback | Operation::Unchanged => {
-                display.print(&format!(
-                    "rollback: Service {name} rolled back to its previous spec"
-                ));
+                display
+                    .print(&format!("rollback: Service {name} rolled back to its previous spec"));
                 Ok(())
             }
             // The number of replicas survives the rollback of an update.
@@ -291,9 +275,9 @@ fn finish(
                 display.print(&format!("warning: {}", progress.update_message()));
                 Ok(())
             }
-            Operation::Update | Operation::Rebalance | Operation::JobRun => Err(Error::Failed(
-                format!("service rolled back: {}", progress.update_message()),
-            )),
+            Operation::Update | Operation::Rebalance | Operation::JobRun => {
+                Err(Error::Failed(format!("service rolled back: {}", progress.update_message())))
+            }
         },
     }
 }
@@ -323,11 +307,7 @@ impl ProgressOutput {
         } else {
             DisplayKind::Plain
         };
-        Self {
-            kind,
-            drawn: 0,
-            printed: vec![],
-        }
+        Self { kind, drawn: 0, printed: vec![] }
     }
 
     /// Replaces the lines on a terminal, and prints only new ones otherwise.
@@ -385,9 +365,7 @@ impl Display for ProgressOutput {
     fn verify(&mut self, monitor: Duration) {
         if !monitor.is_zero() {
             let monitor = go_duration(monitor);
-            self.print(&format!(
-                "verify: Waiting {monitor} to verify that tasks are stable..."
-            ));
+            self.print(&format!("verify: Waiting {monitor} to verify that tasks are stable..."));
         }
     }
 
@@ -408,15 +386,9 @@ fn summary(progress: &Progress) -> Vec<String> {
         let ended = progress.ended();
         format!("job progress: {ended} out of {desired} tasks have ended")
     } else if progress.is_rolling_back() {
-        format!(
-            "rolling back: {} out of {desired} tasks",
-            progress.running()
-        )
+        format!("rolling back: {} out of {desired} tasks", progress.running())
     } else {
-        format!(
-            "overall progress: {} out of {desired} tasks",
-            progress.running()
-        )
+        format!("overall progress: {} out of {desired} tasks", progress.running())
     };
     let mut lines = vec![sum];
     let reasons = progress.reasons().into_iter().take(3);
@@ -440,11 +412,9 @@ fn slots(progress: &Progress) -> Vec<String> {
             Some(Slot { state, reason, .. }) if reason.is_empty() => {
                 (state.as_str(), String::new())
             }
-            Some(Slot {
-                state,
-                reason,
-                stage: SlotState::Running,
-            }) => (state.as_str(), labeled(SlotState::Running, reason)),
+            Some(Slot { state, reason, stage: SlotState::Running }) => {
+                (state.as_str(), labeled(SlotState::Running, reason))
+            }
             Some(Slot { state, reason, .. }) => (state.as_str(), reason.clone()),
             None => ("new", String::new()),
         };

@@ -53,8 +53,6 @@ impl Deploy {
         route::report(&connection, &services).await;
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
         Box::pin(wait).await?;
-        self.wait
-            .wait_for(route::wait(&connection, &services), "route ls")
-            .await
+        self.wait.wait_for(route::wait(&connection, &services), "route ls").await
     }
 }

@@ -27,9 +27,7 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut control = host.connect().await?.control();
-        let list = control
-            .list_services(ListServicesRequest::default())
-            .await?;
+        let list = control.list_services(ListServicesRequest::default()).await?;
         let rows = rows(list.into_inner().services);
         print_list(&COLUMNS, rows, self.format.as_ref(), false)
     }
@@ -48,8 +46,7 @@ fn rows(views: Vec<ServiceView>) -> Vec<Row> {
     let mut stacks: Vec<_> = counts.into_iter().collect();
     stacks.sort_by(|a, b| natural::order(&a.0, &b.0));
     let rows = stacks.into_iter();
-    rows.map(|(name, count)| row(&COLUMNS, [name.into(), count.to_string().into()]))
-        .collect()
+    rows.map(|(name, count)| row(&COLUMNS, [name.into(), count.to_string().into()])).collect()
 }
 
 #[cfg(test)]
@@ -63,21 +60,15 @@ mod tests {
     fn stacks_are_counted_by_label() {
         let view = |stack: Option<&str>| {
             let label = stack.map(|stack| (STACK_LABEL.to_owned(), stack.to_owned()));
-            let spec = ServiceSpec {
-                labels: label.into_iter().collect(),
-                ..ServiceSpec::default()
-            };
+            let spec =
+                ServiceSpec { labels: label.into_iter().collect(), ..ServiceSpec::default() };
             ServiceView {
                 service: Some((&Service::new(ServiceId::MIN, spec)).into()),
                 ..ServiceView::default()
             }
         };
-        let views = vec![
-            view(Some("shop10")),
-            view(None),
-            view(Some("shop2")),
-            view(Some("shop2")),
-        ];
+        let views =
+            vec![view(Some("shop10")), view(None), view(Some("shop2")), view(Some("shop2"))];
         assert_eq!(
             list(&COLUMNS, rows(views), None, false).unwrap(),
             "NAME      SERVICES\nshop2     2\nshop10    1\n"

@@ -73,9 +73,8 @@ impl WaitFlags {
         operation: Operation,
     ) -> Result<(), Error> {
         let services_of_plan = plan.objects.iter().filter(|object| is_service(object));
-        let effects: BTreeMap<&str, ObjectEffect> = services_of_plan
-            .map(|object| (object.name.as_str(), object.effect))
-            .collect();
+        let effects: BTreeMap<&str, ObjectEffect> =
+            services_of_plan.map(|object| (object.name.as_str(), object.effect)).collect();
         let (mut pending, mut images) = (vec![], vec![]);
         for view in services(connection, stack, vec![]).await? {
             let service = Service::try_from(view.service.unwrap_or_default())?;
@@ -91,23 +90,16 @@ impl WaitFlags {
             }
         }
         let board = RefCell::new(Board::new(self.quiet, &pending));
-        let watches = pending
-            .iter()
-            .enumerate()
-            .map(|(index, (service, operation))| {
-                let mut line = Line {
-                    board: &board,
-                    index,
-                    failures: BTreeMap::new(),
-                };
-                async move {
-                    let result = watch(connection, service, *operation, &mut line).await;
-                    let name = &service.spec.name;
-                    result.map_err(|error| Error::Failed(format!("service {name}: {error}")))?;
-                    line.board.borrow_mut().finish(index);
-                    Ok(())
-                }
-            });
+        let watches = pending.iter().enumerate().map(|(index, (service, operation))| {
+            let mut line = Line { board: &board, index, failures: BTreeMap::new() };
+            async move {
+                let result = watch(connection, service, *operation, &mut line).await;
+                let name = &service.spec.name;
+                result.map_err(|error| Error::Failed(format!("service {name}: {error}")))?;
+                line.board.borrow_mut().finish(index);
+                Ok(())
+            }
+        });
         // The first failure ends it, because services that depend on that one would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
         let mut watches = std::pin::pin!(watches.try_collect::<()>());
@@ -150,9 +142,7 @@ struct Board {
 
 impl Board {
     fn new(quiet: bool, services: &[(Service, Operation)]) -> Self {
-        let names = services
-            .iter()
-            .map(|(service, _)| service.spec.name.clone());
+        let names = services.iter().map(|(service, _)| service.spec.name.clone());
         Self {
             output: ProgressOutput::new(quiet),
             lines: names.enumerate().collect(),
@@ -188,11 +178,8 @@ impl Board {
         let is_open =
             |name: &String| self.held.contains_key(name) || remaining().any(|it| it.name == *name);
         self.lines.keys().all(|index| self.rolling.contains(index))
-            && remaining().all(|spec| {
-                spec.depends_on
-                    .iter()
-                    .any(|it| it.restart && is_open(&it.service))
-            })
+            && remaining()
+                .all(|spec| spec.depends_on.iter().any(|it| it.restart && is_open(&it.service)))
     }
 
     fn show(&mut self) {
@@ -201,14 +188,9 @@ impl Board {
         }
         let running = self.count - self.lines.len();
         let sum = format!("{running} of {} services run", self.count);
-        let lines = self
-            .lines
-            .values()
-            .chain(self.held.values())
-            .take(SERVICES_SHOWN_MAX);
+        let lines = self.lines.values().chain(self.held.values()).take(SERVICES_SHOWN_MAX);
         let lines = lines.map(|line| format!("  {line}"));
-        self.output
-            .show_lines(std::iter::once(sum).chain(lines).collect());
+        self.output.show_lines(std::iter::once(sum).chain(lines).collect());
     }
 }
 
@@ -233,11 +215,7 @@ impl Display for Line<'_> {
             }
         }
         let name = &progress.service.spec.name;
-        let mut line = format!(
-            "{name}: {} of {} tasks",
-            progress.running(),
-            progress.desired
-        );
+        let mut line = format!("{name}: {} of {} tasks", progress.running(), progress.desired);
         if let Some(release) = progress.release() {
             line = format!("{name}: {release}");
         } else if !reason.is_empty() {

@@ -37,12 +37,7 @@ impl Promote {
             effect: ObjectEffect::Update,
             fields: vec![],
         });
-        let plan = ChangePlan {
-            objects: objects.collect(),
-            ..ChangePlan::default()
-        };
-        self.wait
-            .wait(&connection, &self.name, &plan, Operation::Update)
-            .await
+        let plan = ChangePlan { objects: objects.collect(), ..ChangePlan::default() };
+        self.wait.wait(&connection, &self.name, &plan, Operation::Update).await
     }
 }

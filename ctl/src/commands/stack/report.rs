@@ -39,11 +39,7 @@ pub(super) async fn changes(
             (ObjectEffect::Keep, _) => {}
         }
     }
-    if plan
-        .objects
-        .iter()
-        .all(|object| object.effect == ObjectEffect::Keep)
-    {
+    if plan.objects.iter().all(|object| object.effect == ObjectEffect::Keep) {
         output::line(format!("Stack {stack} is up to date: nothing changed"))?;
     }
     Ok(())

@@ -149,13 +149,7 @@ pub(super) fn outcome(
 
 /// A problem with its position in the files.
 fn located(project: &Project, problem: &ObjectProblem) -> String {
-    let ObjectProblem {
-        kind,
-        name,
-        field,
-        value,
-        problem,
-    } = problem;
+    let ObjectProblem { kind, name, field, value, problem } = problem;
     match Object::named(kind).and_then(|object| project.origin(object, name, field, value)) {
         Some(origin) => format!("{origin}: {problem}"),
         None => format!("{kind} {name}: {problem}"),

@@ -50,10 +50,7 @@ impl Rm {
         let connection = host.connect().await?;
         let mut errors = vec![];
         for name in self.names {
-            let request = RemoveStackRequest {
-                name: name.clone(),
-                wait: self.detach.waits(),
-            };
+            let request = RemoveStackRequest { name: name.clone(), wait: self.detach.waits() };
             let mut control = connection.control();
             let removal = async { Ok(control.remove_stack(request).await?) };
             let check = format!("stack ps {name}");

@@ -34,17 +34,11 @@ impl Rollback {
             // An earlier daemon would ignore the number.
             deployments(&connection, Of::Stack(self.name.clone())).await?;
         }
-        let request = RollbackStackRequest {
-            name: self.name.clone(),
-            dry_run: false,
-            to: self.to,
-        };
+        let request = RollbackStackRequest { name: self.name.clone(), dry_run: false, to: self.to };
         let response = connection.control().rollback_stack(request).await?;
         let plan = response.into_inner().plan.unwrap_or_default().try_into()?;
         report::changes(&connection, &self.name, &plan).await?;
-        let wait = self
-            .wait
-            .wait(&connection, &self.name, &plan, Operation::Rollback);
+        let wait = self.wait.wait(&connection, &self.name, &plan, Operation::Rollback);
         wait.await
     }
 }

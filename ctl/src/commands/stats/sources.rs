@@ -91,10 +91,7 @@ impl Sources {
         if self.connection.is_remote() {
             return Ok(vec![]);
         }
-        let request = ListRequest {
-            all: true,
-            ..ListRequest::default()
-        };
+        let request = ListRequest { all: true, ..ListRequest::default() };
         let mut client = self.connection.local_containers()?;
         let containers = client.list(request).await?.into_inner().containers;
         use local::State::{Created, Dead, Exited};
@@ -166,10 +163,7 @@ impl Sources {
     /// The nodes of the selected containers.
     async fn find(&self) -> Result<Vec<Source>, Error> {
         if !self.is_manager {
-            return Ok(vec![Source {
-                keys: self.keys.clone(),
-                ..Source::default()
-            }]);
+            return Ok(vec![Source { keys: self.keys.clone(), ..Source::default() }]);
         }
         let mut control = self.connection.control();
         let nodes = control.list_nodes(ListNodesRequest::default());
@@ -177,11 +171,8 @@ impl Sources {
         let mut sources = BTreeMap::new();
         for view in nodes.nodes {
             let node = Node::try_from(view.node.unwrap_or_default())?;
-            let source = Source {
-                id: node.id.to_string(),
-                hostname: node.hostname(),
-                keys: vec![],
-            };
+            let source =
+                Source { id: node.id.to_string(), hostname: node.hostname(), keys: vec![] };
             if node.status.state == NodeState::Ready {
                 sources.insert(source.id.clone(), source);
             }
@@ -214,10 +205,8 @@ impl Sources {
     /// The tasks of a service, or a single one. `None` if there is neither.
     async fn tasks(&self, key: &str) -> Result<Option<Vec<Task>>, Error> {
         let mut control = self.connection.control();
-        let request = ListTasksRequest {
-            services: vec![key.to_owned()],
-            ..ListTasksRequest::default()
-        };
+        let request =
+            ListTasksRequest { services: vec![key.to_owned()], ..ListTasksRequest::default() };
         let tasks = match control.list_tasks(request).await {
             Err(status) if status.code() == Code::NotFound => {
                 let key = key.to_owned();
@@ -254,9 +243,8 @@ impl Source {
         let responses = timeout(SILENCE_MAX, client.watch_statistics(request));
         let mut responses = responses.await.map_err(silent)??.into_inner();
         let mut count = 0;
-        while let Some(response) = timeout(SILENCE_MAX, responses.message())
-            .await
-            .map_err(silent)??
+        while let Some(response) =
+            timeout(SILENCE_MAX, responses.message()).await.map_err(silent)??
         {
             let measured = Event::Measured(self.hostname.clone(), response.containers);
             drop(events.send(measured).await);

@@ -43,29 +43,20 @@ struct Usage {
 
 impl Table {
     pub(super) fn new(no_trunc: bool) -> Self {
-        Self {
-            nodes: BTreeMap::new(),
-            stopped: vec![],
-            is_truncated: !no_trunc,
-        }
+        Self { nodes: BTreeMap::new(), stopped: vec![], is_truncated: !no_trunc }
     }
 
     /// Adds containers of this node that do not run.
     pub(super) fn add_stopped(&mut self, containers: Vec<ContainerStatistics>) {
-        let usage = |latest| Usage {
-            latest,
-            cpu: Some(0),
-        };
+        let usage = |latest| Usage { latest, cpu: Some(0) };
         self.stopped.extend(containers.into_iter().map(usage));
     }
 
     /// Adds a measurement of all containers of a node.
     pub(super) fn update(&mut self, node: String, containers: Vec<ContainerStatistics>) {
         let previous = self.nodes.remove(&node).unwrap_or_default();
-        let previous: BTreeMap<&str, &ContainerStatistics> = previous
-            .iter()
-            .map(|usage| (usage.latest.id.as_str(), &usage.latest))
-            .collect();
+        let previous: BTreeMap<&str, &ContainerStatistics> =
+            previous.iter().map(|usage| (usage.latest.id.as_str(), &usage.latest)).collect();
         let usage = |latest: ContainerStatistics| {
             let before = previous.get(latest.id.as_str());
             let cpu = before.map(|before| {
@@ -100,10 +91,7 @@ impl Table {
     /// Shows the nodes if there are several.
     pub(super) fn columns(&self) -> [Column; 10] {
         let mut columns = COLUMNS;
-        let mut nodes = self
-            .usages()
-            .map(|(node, _)| node)
-            .filter(|node| !node.is_empty());
+        let mut nodes = self.usages().map(|(node, _)| node).filter(|node| !node.is_empty());
         let first = nodes.next();
         if nodes.any(|node| Some(node) != first) {
             columns[8] = shown("Node", "NODE");
@@ -135,11 +123,7 @@ impl Table {
             id.into(),
             name.into(),
             percent(usage.cpu.unwrap_or(0)).into(),
-            pair(
-                memory(latest.memory_bytes),
-                memory(latest.memory_limit_bytes),
-            )
-            .into(),
+            pair(memory(latest.memory_bytes), memory(latest.memory_limit_bytes)).into(),
             percent(used).into(),
             pair(size(latest.received_bytes), size(latest.sent_bytes)).into(),
             pair(size(latest.read_bytes), size(latest.written_bytes)).into(),
@@ -210,10 +194,8 @@ web.1-012345   web.1     1.50%     3MiB / 64MiB        4.68%     1.23kB / 0B   0
 ";
         assert_eq!(show(&table), expected);
 
-        let stopped = ContainerStatistics {
-            name: "old".to_owned(),
-            ..ContainerStatistics::default()
-        };
+        let stopped =
+            ContainerStatistics { name: "old".to_owned(), ..ContainerStatistics::default() };
         table.add_stopped(vec![stopped]);
         table.remove("n1", true);
         let shown = show(&table);

@@ -67,9 +67,8 @@ impl Ca {
             let cluster = cluster(&connection).await?;
             return Ok(output::write(&cluster.root_cert_pem)?);
         }
-        let expiry = self
-            .cert_expiry
-            .map_or(0, |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        let expiry =
+            self.cert_expiry.map_or(0, |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
         let request = RotateRootRequest {
             ca_cert_pem: read(self.ca_cert.as_deref())?,
             ca_key_pem: read(self.ca_key.as_deref())?,
@@ -128,16 +127,9 @@ async fn follow(
     let mut is_reported = false;
     loop {
         let cluster = cluster(connection).await?;
-        let list = connection
-            .control()
-            .list_nodes(ListNodesRequest::default())
-            .await?;
-        let nodes: Vec<Node> = list
-            .into_inner()
-            .nodes
-            .into_iter()
-            .filter_map(|it| it.node)
-            .collect();
+        let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
+        let nodes: Vec<Node> =
+            list.into_inner().nodes.into_iter().filter_map(|it| it.node).collect();
         let rotation = cluster.root_rotation.as_ref();
         if rotation.is_some_and(|it| it.trust_root_digest != target.digest)
             || (rotation.is_none() && cluster.trust_root_digest != target.digest)
@@ -200,10 +192,7 @@ impl TargetRoot {
             },
             None => Self {
                 digest: cluster.trust_root_digest.clone(),
-                issuer: (
-                    cluster.issuer_subject.clone(),
-                    cluster.issuer_public_key.clone(),
-                ),
+                issuer: (cluster.issuer_subject.clone(), cluster.issuer_public_key.clone()),
             },
         }
     }
@@ -221,9 +210,7 @@ impl TargetRoot {
             let state = node.status.clone().unwrap_or_default().state();
             let is_down = matches!(state, NodeState::Down | NodeState::Disconnected);
             if is_down && !is_certified {
-                count
-                    .down
-                    .push(format!("{} ({})", description.hostname, node.id));
+                count.down.push(format!("{} ({})", description.hostname, node.id));
             } else if !(is_down || is_certified && is_trusting) {
                 count.pending += 1;
             }
@@ -241,11 +228,7 @@ struct ProgressOutput {
 
 impl ProgressOutput {
     fn new(is_quiet: bool) -> Self {
-        Self {
-            is_quiet,
-            is_terminal: std::io::stderr().is_terminal(),
-            shown: vec![],
-        }
+        Self { is_quiet, is_terminal: std::io::stderr().is_terminal(), shown: vec![] }
     }
 
     fn line(&self, text: &str) {
@@ -256,14 +239,8 @@ impl ProgressOutput {
 
     fn bars(&mut self, count: &Count, nodes: usize) {
         let lines = vec![
-            format!(
-                "  rotated TLS certificates:  {}",
-                bar(count.certified, nodes)
-            ),
-            format!(
-                "  rotated CA certificates:   {}",
-                bar(count.trusting, nodes)
-            ),
+            format!("  rotated TLS certificates:  {}", bar(count.certified, nodes)),
+            format!("  rotated CA certificates:   {}", bar(count.trusting, nodes)),
         ];
         if self.is_quiet || lines == self.shown {
             return;
@@ -282,27 +259,18 @@ fn bar(done: usize, all: usize) -> String {
     let rest = BAR_LEN - filled;
     let head = if rest > 0 { ">" } else { "" };
     let gap = rest.saturating_sub(1);
-    format!(
-        "[{}{head}{}] {done}/{all} nodes",
-        "=".repeat(filled),
-        " ".repeat(gap)
-    )
+    format!("[{}{head}{}] {done}/{all} nodes", "=".repeat(filled), " ".repeat(gap))
 }
 
 async fn cluster(connection: &Connection) -> Result<ClusterView, Error> {
-    let response = connection
-        .control()
-        .get_cluster(GetClusterRequest {})
-        .await?;
+    let response = connection.control().get_cluster(GetClusterRequest {}).await?;
     Ok(response.into_inner().cluster.unwrap_or_default())
 }
 
 fn read(path: Option<&Path>) -> Result<String, Error> {
     path.map_or(Ok(String::new()), |path| {
-        std::fs::read_to_string(path).map_err(|source| Error::File {
-            path: path.to_owned(),
-            source,
-        })
+        std::fs::read_to_string(path)
+            .map_err(|source| Error::File { path: path.to_owned(), source })
     })
 }
 
@@ -315,26 +283,18 @@ pub(super) fn external_ca(text: &str) -> Result<ExternalCa, String> {
             None => return Err(format!("invalid field {field:?}: it must be KEY=VALUE")),
         };
     }
-    let protocol = options
-        .remove("protocol")
-        .ok_or("the external-ca option needs a protocol= parameter")?;
+    let protocol =
+        options.remove("protocol").ok_or("the external-ca option needs a protocol= parameter")?;
     let protocol = protocol.parse::<ExternalCaProtocol>();
     let protocol = protocol.map_err(|error| error.to_string())?;
-    let url = options
-        .remove("url")
-        .ok_or("the external-ca option needs a url= parameter")?;
+    let url = options.remove("url").ok_or("the external-ca option needs a url= parameter")?;
     let ca_cert_pem = match options.remove("cacert") {
         Some(path) => {
             std::fs::read_to_string(&path).map_err(|error| format!("cacert {path}: {error}"))?
         }
         None => String::new(),
     };
-    Ok(ExternalCa {
-        protocol,
-        url,
-        options,
-        ca_cert_pem,
-    })
+    Ok(ExternalCa { protocol, url, options, ca_cert_pem })
 }
 
 #[cfg(test)]
@@ -344,10 +304,7 @@ mod tests {
     #[test]
     fn bars_fill_from_none_to_all() {
         assert_eq!(bar(0, 2), format!("[>{}] 0/2 nodes", " ".repeat(49)));
-        assert_eq!(
-            bar(1, 2),
-            format!("[{}>{}] 1/2 nodes", "=".repeat(25), " ".repeat(24))
-        );
+        assert_eq!(bar(1, 2), format!("[{}>{}] 1/2 nodes", "=".repeat(25), " ".repeat(24)));
         assert_eq!(bar(2, 2), format!("[{}] 2/2 nodes", "=".repeat(50)));
     }
 

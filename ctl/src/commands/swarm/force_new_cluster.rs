@@ -15,10 +15,7 @@ pub(super) async fn run(
     is_confirmed: bool,
 ) -> Result<(), Error> {
     let mut daemon = host.connect().await?.daemon()?;
-    let examination = ForceNewClusterRequest {
-        dry_run: true,
-        ..request.clone()
-    };
+    let examination = ForceNewClusterRequest { dry_run: true, ..request.clone() };
     let consequences = daemon.force_new_cluster(examination).await?.into_inner();
     output::note_text(describe(&consequences, Timestamp::now()));
     if !is_confirmed && !output::confirm_or("Replace the lost managers.", "--yes")? {
@@ -62,10 +59,7 @@ fn describe(consequences: &ForceNewClusterResponse, now: Timestamp) -> String {
             true => "responds",
             false => "does not respond",
         };
-        text.push_str(&format!(
-            "  {} {} {state}\n",
-            manager.hostname, manager.addr
-        ));
+        text.push_str(&format!("  {} {} {state}\n", manager.hostname, manager.addr));
     }
     text
 }
@@ -91,11 +85,9 @@ mod tests {
             ..ForceNewClusterResponse::default()
         };
         let text = describe(&consequences, now);
-        for words in [
-            "7 services, 5 nodes",
-            "About a minute ago",
-            "n2 10.0.0.2:2377 does not respond",
-        ] {
+        for words in
+            ["7 services, 5 nodes", "About a minute ago", "n2 10.0.0.2:2377 does not respond"]
+        {
             assert!(text.contains(words), "{words}: {text}");
         }
         consequences.lost_managers.clear();

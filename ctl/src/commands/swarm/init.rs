@@ -191,10 +191,7 @@ impl Init {
             spec.network.pools.push(SubnetPool { base, size });
         }
         let port = &mut spec.network.data_path_port;
-        *port = self
-            .data_path_port
-            .filter(|port| *port != 0)
-            .unwrap_or(*port);
+        *port = self.data_path_port.filter(|port| *port != 0).unwrap_or(*port);
         spec.network.encrypt_all = self.encrypt_all;
         InitRequest {
             listen_addr: self.listen_addr,

@@ -40,11 +40,7 @@ pub(crate) struct Join {
     #[arg(long, value_name = "IP|INTERFACE")]
     data_path_addr: Option<String>,
     /// Listen address for cluster traffic
-    #[arg(
-        long,
-        value_name = "IP|INTERFACE[:PORT]",
-        default_value = "0.0.0.0:2377"
-    )]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]", default_value = "0.0.0.0:2377")]
     listen_addr: String,
     /// Availability of the node
     #[arg(long, value_enum, ignore_case = true, default_value = "active")]
@@ -69,9 +65,7 @@ impl Join {
             NodeRole::Worker => "worker",
             NodeRole::Manager => "manager",
         };
-        Ok(output::line(format!(
-            "This node joined a swarm as a {role}."
-        ))?)
+        Ok(output::line(format!("This node joined a swarm as a {role}."))?)
     }
 }
 
@@ -82,11 +76,7 @@ fn with_port(addr: &str) -> String {
         return format!("[{addr}]:{PORT}");
     }
     let after_brackets = addr.rsplit_once(']').map_or(addr, |(_, rest)| rest);
-    if after_brackets.contains(':') {
-        addr.to_owned()
-    } else {
-        format!("{addr}:{PORT}")
-    }
+    if after_brackets.contains(':') { addr.to_owned() } else { format!("{addr}:{PORT}") }
 }
 
 #[cfg(test)]

@@ -35,18 +35,12 @@ impl JoinToken {
         let mut control = connection.control();
         if self.rotate {
             let number = proto::objects::NodeRole::from(role).into();
-            control
-                .rotate_join_token(RotateJoinTokenRequest { role: number })
-                .await?;
+            control.rotate_join_token(RotateJoinTokenRequest { role: number }).await?;
             if !self.quiet {
                 output::text(format!("Successfully rotated {role} join token.\n"))?;
             }
         }
-        let cluster = control
-            .get_cluster(GetClusterRequest {})
-            .await?
-            .into_inner()
-            .cluster;
+        let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
         let cluster = cluster.unwrap_or_default();
         let token = match role {
             NodeRole::Worker => cluster.worker_token,
@@ -68,13 +62,7 @@ impl JoinToken {
             }
         };
         let own = own.filter(|addr| !addr.is_empty());
-        let addr = own
-            .or_else(|| cluster.managers.into_iter().next())
-            .unwrap_or_default();
-        Ok(output::text(join_instructions(
-            &role.to_string(),
-            &token,
-            &addr,
-        ))?)
+        let addr = own.or_else(|| cluster.managers.into_iter().next()).unwrap_or_default();
+        Ok(output::text(join_instructions(&role.to_string(), &token, &addr))?)
     }
 }

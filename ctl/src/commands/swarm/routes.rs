@@ -64,11 +64,7 @@ fn directory(text: &str) -> Result<String, &'static str> {
 /// Reads a little more than managers accept.
 fn root(path: &str) -> std::io::Result<String> {
     let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, 128 << 10))?;
-    if text.is_empty() {
-        Err(std::io::Error::other("the file is empty"))
-    } else {
-        Ok(text)
-    }
+    if text.is_empty() { Err(std::io::Error::other("the file is empty")) } else { Ok(text) }
 }
 
 fn ports(text: &str) -> Result<(u16, u16), &'static str> {
@@ -80,10 +76,7 @@ fn ports(text: &str) -> Result<(u16, u16), &'static str> {
 
 fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
     let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-    let subnets = parts.map(|it| {
-        it.parse()
-            .or_else(|_| it.parse::<IpAddr>().map(IpNet::from))
-    });
+    let subnets = parts.map(|it| it.parse().or_else(|_| it.parse::<IpAddr>().map(IpNet::from)));
     subnets
         .collect::<Result<_, _>>()
         .map_err(|_| "it must be an address or a subnet, such as 10.0.0.0/24")
@@ -95,9 +88,7 @@ pub(super) fn confirm(
     new: Option<proto::objects::RouteSettings>,
 ) -> Result<(), Error> {
     let problem = "this manager does not support routes: upgrade all managers first";
-    let terms = new
-        .ok_or_else(|| Error::Failed(problem.to_owned()))?
-        .acme_terms;
+    let terms = new.ok_or_else(|| Error::Failed(problem.to_owned()))?.acme_terms;
     if !terms.is_empty() && old.is_none_or(|old| old.acme_terms != terms) {
         crate::output::line(format!("Accepted the terms of service: {terms}"))?;
     }

@@ -45,9 +45,7 @@ impl TrustedKeyFlags {
                 signing_keys::id(key) != *id || scope.as_ref().is_some_and(|it| !has_scope(key, it))
             });
             if keys.len() == before {
-                let scope = scope
-                    .as_ref()
-                    .map_or(String::new(), |it| format!(" for {it:?}"));
+                let scope = scope.as_ref().map_or(String::new(), |it| format!(" for {it:?}"));
                 let problem =
                     format!("no trusted key{scope} has the ID {id:?}: see `swarmctl info`");
                 return Err(Error::Failed(problem));
@@ -56,10 +54,7 @@ impl TrustedKeyFlags {
         for Scoped { scope, key: file } in &self.trusted_key {
             let scope = scope.as_deref().unwrap_or_default();
             let public_key = signing_keys::public(Path::new(file))?.pem();
-            if !keys
-                .iter()
-                .any(|key| key.public_key == public_key && has_scope(key, scope))
-            {
+            if !keys.iter().any(|key| key.public_key == public_key && has_scope(key, scope)) {
                 let scope = scope.into();
                 keys.push(TrustedKey { scope, public_key });
             }

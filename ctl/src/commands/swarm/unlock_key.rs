@@ -28,10 +28,8 @@ impl UnlockKey {
         let connection = host.connect().await?;
         let mut control = connection.control();
         if self.rotate {
-            let request = UpdateClusterRequest {
-                rotate_unlock_key: true,
-                ..UpdateClusterRequest::default()
-            };
+            let request =
+                UpdateClusterRequest { rotate_unlock_key: true, ..UpdateClusterRequest::default() };
             control.update_cluster(request).await?;
             if !self.quiet {
                 output::text("Successfully rotated manager unlock key.\n")?;
@@ -45,10 +43,6 @@ impl UnlockKey {
                     .to_owned(),
             ));
         }
-        Ok(output::text(if self.quiet {
-            key
-        } else {
-            unlock_instructions(&key)
-        })?)
+        Ok(output::text(if self.quiet { key } else { unlock_instructions(&key) })?)
     }
 }

@@ -88,10 +88,7 @@ impl Update {
 
     async fn update(&self, connection: &Connection) -> Result<(), Error> {
         let mut control = connection.control();
-        let cluster = control
-            .get_cluster(GetClusterRequest {})
-            .await?
-            .into_inner();
+        let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner();
         let cluster = cluster.cluster.unwrap_or_default();
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
@@ -116,9 +113,7 @@ impl Update {
             self.confirm(&spec, &updated)?;
         }
         if self.replace_after.or(self.disconnect_grace).is_some() {
-            replace_after_warning(&spec)
-                .into_iter()
-                .for_each(output::note);
+            replace_after_warning(&spec).into_iter().for_each(output::note);
         }
         if spec.verifies_local_images() && spec.trusted_keys.is_empty() {
             output::note("warning: --verify-local-images has no effect without a --trusted-key");
@@ -211,10 +206,8 @@ mod tests {
 
     #[test]
     fn external_cas_sign_for_the_current_root_by_default() {
-        let external = |pem: &str| ExternalCa {
-            ca_cert_pem: pem.to_owned(),
-            ..ExternalCa::default()
-        };
+        let external =
+            |pem: &str| ExternalCa { ca_cert_pem: pem.to_owned(), ..ExternalCa::default() };
         assert_eq!(
             with_root(vec![external(""), external("next")], "current"),
             [external("current"), external("next")]
@@ -231,10 +224,6 @@ mod tests {
             })
         };
         assert_eq!(warning(10), None);
-        assert!(
-            warning(30)
-                .unwrap()
-                .ends_with("replacements start after 10s")
-        );
+        assert!(warning(30).unwrap().ends_with("replacements start after 10s"));
     }
 }

@@ -48,11 +48,7 @@ impl Df {
         if self.verbose {
             let connection = self.nodes.one.connect(host).await?;
             let found = Box::pin(Objects::read(&connection)).await?;
-            output::write(&details(
-                &found.images.images,
-                &found.containers,
-                &found.volumes,
-            ))?;
+            output::write(&details(&found.images.images, &found.containers, &found.volumes))?;
             let size = human::size(found.cache.bytes);
             return Ok(output::line(format!("Build cache usage: {size}"))?);
         }
@@ -61,9 +57,7 @@ impl Df {
         };
         let print =
             |columns: &[Column], rows| print_list(columns, rows, self.format.as_ref(), false);
-        self.nodes
-            .list(host, COLUMNS.into(), true, read, print)
-            .await
+        self.nodes.list(host, COLUMNS.into(), true, read, print).await
     }
 }
 
@@ -78,18 +72,11 @@ struct Objects {
 impl Objects {
     async fn read(connection: &Connection) -> Result<Self, Error> {
         let images = connection.images()?.list(ListImagesRequest {}).await?;
-        let request = ListRequest {
-            all: true,
-            with_size: true,
-            with_details: false,
-        };
+        let request = ListRequest { all: true, with_size: true, with_details: false };
         let containers = connection.local_containers()?.list(request).await?;
         let request = ListVolumesRequest { with_sizes: true };
         let volumes = connection.volumes()?.list(request).await?;
-        let cache = connection
-            .build_cache()?
-            .get_usage(GetUsageRequest {})
-            .await?;
+        let cache = connection.build_cache()?.get_usage(GetUsageRequest {}).await?;
         Ok(Self {
             images: images.into_inner(),
             containers: containers.into_inner().containers,
@@ -99,20 +86,11 @@ impl Objects {
     }
 
     fn rows(&self) -> Vec<Row> {
-        let Self {
-            images,
-            containers,
-            volumes,
-            cache,
-        } = self;
-        let (running, stopped): (Vec<_>, Vec<_>) = containers
-            .iter()
-            .partition(|container| is_running(container));
+        let Self { images, containers, volumes, cache } = self;
+        let (running, stopped): (Vec<_>, Vec<_>) =
+            containers.iter().partition(|container| is_running(container));
         let written = |containers: &[&Container]| -> u64 {
-            containers
-                .iter()
-                .map(|container| container.size_bytes)
-                .sum()
+            containers.iter().map(|container| container.size_bytes).sum()
         };
         let active = images.images.iter().filter(|image| image.in_use).count();
         let (used, unused): (Vec<_>, Vec<_>) =
@@ -161,24 +139,14 @@ fn usage(kind: &str, [count, active]: [usize; 2], [bytes, reclaimable]: [u64; 2]
 fn details(images: &[ImageSummary], containers: &[Container], volumes: &[Volume]) -> String {
     let images = images.iter().map(|image| {
         let id = image.id.trim_start_matches("sha256:");
-        [
-            truncate(id, ID_LEN),
-            image.names.join(", "),
-            human::size(image.size_bytes),
-        ]
+        [truncate(id, ID_LEN), image.names.join(", "), human::size(image.size_bytes)]
     });
     let containers = containers.iter().map(|container| {
         let image = without_digest(&container.image).to_owned();
-        [
-            container.name.clone(),
-            image,
-            human::size(container.size_bytes),
-        ]
+        [container.name.clone(), image, human::size(container.size_bytes)]
     });
     let volumes = volumes.iter().map(|volume| {
-        let size = volume
-            .size_bytes
-            .map_or_else(|| "N/A".to_owned(), human::size);
+        let size = volume.size_bytes.map_or_else(|| "N/A".to_owned(), human::size);
         [volume.name.clone(), volume.tasks.len().to_string(), size]
     });
     [

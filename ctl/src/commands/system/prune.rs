@@ -91,10 +91,7 @@ impl Prune {
         }
         // Before the images, whose layers it keeps. It has no labels that a filter could select.
         if self.flags.filters.is_empty() {
-            let pruned = connection
-                .build_cache()?
-                .prune(builds::PruneRequest::default())
-                .await?;
+            let pruned = connection.build_cache()?.prune(builds::PruneRequest::default()).await?;
             reclaimed_bytes += pruned.into_inner().reclaimed_bytes;
         }
         let pruned = self.prune_images(&connection, &selection).await?;
@@ -151,22 +148,13 @@ impl Unused {
         prune: &Prune,
         selection: &Selection<'_>,
     ) -> Result<Self, Error> {
-        let request = ListRequest {
-            all: true,
-            ..ListRequest::default()
-        };
+        let request = ListRequest { all: true, ..ListRequest::default() };
         let containers = connection.local_containers()?.list(request).await?;
-        let networks = connection
-            .local_networks()?
-            .list(ListNetworksRequest {})
-            .await?;
+        let networks = connection.local_networks()?.list(ListNetworksRequest {}).await?;
         let images = connection.images()?.list(ListImagesRequest {}).await?;
         let mut volumes = connection.volumes()?;
         let volumes = volumes.list(ListVolumesRequest::default()).await?;
-        let cache = connection
-            .build_cache()?
-            .get_usage(builds::GetUsageRequest {})
-            .await?;
+        let cache = connection.build_cache()?.get_usage(builds::GetUsageRequest {}).await?;
         let objects = Objects {
             cache: cache.into_inner(),
             containers: containers.into_inner().containers,
@@ -275,15 +263,10 @@ mod tests {
     }
 
     fn network(name: &str, endpoints: usize) -> LocalNetwork {
-        let spec = objects::NetworkSpec {
-            name: name.to_owned(),
-            ..objects::NetworkSpec::default()
-        };
+        let spec =
+            objects::NetworkSpec { name: name.to_owned(), ..objects::NetworkSpec::default() };
         LocalNetwork {
-            network: Some(objects::Network {
-                spec: Some(spec),
-                ..objects::Network::default()
-            }),
+            network: Some(objects::Network { spec: Some(spec), ..objects::Network::default() }),
             predefined: name == "bridge",
             endpoints: vec![LocalEndpoint::default(); endpoints],
         }
@@ -291,26 +274,17 @@ mod tests {
 
     #[test]
     fn everything_that_will_be_removed_is_listed() {
-        let containers = vec![
-            container("job", State::Exited, "old"),
-            container("web", State::Running, "web"),
-        ];
-        let networks = vec![
-            network("bridge", 0),
-            network("shop", 0),
-            network("front", 1),
-        ];
+        let containers =
+            vec![container("job", State::Exited, "old"), container("web", State::Running, "web")];
+        let networks = vec![network("bridge", 0), network("shop", 0), network("front", 1)];
         let image = |id: &str, name: &str, in_use| ImageSummary {
             id: id.to_owned(),
             names: name.split_whitespace().map(str::to_owned).collect(),
             in_use,
             ..ImageSummary::default()
         };
-        let images = vec![
-            image("old", "", true),
-            image("web", "", true),
-            image("spare", "spare:1", false),
-        ];
+        let images =
+            vec![image("old", "", true), image("web", "", true), image("spare", "spare:1", false)];
         let volume = |name: &str, user: &str, is_anonymous: bool| Volume {
             name: name.to_owned(),
             driver: LOCAL_DRIVER.to_owned(),
@@ -325,24 +299,11 @@ mod tests {
             volume("data", "", false),
             volume("1a", "job", true),
             volume("2b", "job web", true),
-            Volume {
-                driver: "plugin".to_owned(),
-                ..volume("shared", "", true)
-            },
+            Volume { driver: "plugin".to_owned(), ..volume("shared", "", true) },
         ];
-        let objects = Objects {
-            containers,
-            networks,
-            images,
-            volumes,
-            ..Objects::default()
-        };
+        let objects = Objects { containers, networks, images, volumes, ..Objects::default() };
         for (all, with_volumes, expected) in [
-            (
-                false,
-                false,
-                "job\n  unused networks: shop\n  unused images: old",
-            ),
+            (false, false, "job\n  unused networks: shop\n  unused images: old"),
             (
                 true,
                 true,
@@ -350,11 +311,7 @@ mod tests {
                  their data: data, 1a",
             ),
         ] {
-            let prune = Prune {
-                all,
-                volumes: with_volumes,
-                ..Prune::default()
-            };
+            let prune = Prune { all, volumes: with_volumes, ..Prune::default() };
             let selection = unfiltered();
             let found = Unused::new(&prune, &selection, &objects);
             let expected =

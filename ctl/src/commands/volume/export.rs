@@ -35,10 +35,7 @@ impl Export {
         let Some(path) = output.as_deref().filter(|path| is_replaceable(path)) else {
             return self.write(host, output.clone()).await;
         };
-        let failed = |source| Error::File {
-            path: path.to_owned(),
-            source,
-        };
+        let failed = |source| Error::File { path: path.to_owned(), source };
         let mut partial = path.as_os_str().to_owned();
         partial.push(format!(".{}.partial", std::process::id()));
         let partial = files::RemoveOnDrop::new(partial.into());
@@ -51,19 +48,14 @@ impl Export {
         let file = std::fs::File::open(partial.path());
         file.and_then(|file| file.sync_all()).map_err(failed)?;
         std::fs::rename(partial.path(), path).map_err(failed)?;
-        let parent = path
-            .parent()
-            .filter(|parent| !parent.as_os_str().is_empty());
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         files::sync_dir(parent.unwrap_or(Path::new("."))).map_err(failed)
     }
 
     async fn write(&self, host: &Host, path: Option<PathBuf>) -> Result<(), Error> {
         let output = ArchiveOutput::new(path)?;
         let mut volumes = host.connect().await?.volumes()?;
-        let request = ExportVolumeRequest {
-            name: self.name.clone(),
-            no_pause: !self.pause,
-        };
+        let request = ExportVolumeRequest { name: self.name.clone(), no_pause: !self.pause };
         let mut chunks = match volumes.export(request).await {
             Err(status) if status.message().contains("no such volume") => {
                 return Err(Error::Failed(format!(
@@ -85,7 +77,5 @@ impl Export {
 
 /// Whether a new file can take this name. Devices, pipes and links receive the archive themselves.
 fn is_replaceable(path: &Path) -> bool {
-    path.symlink_metadata()
-        .ok()
-        .is_none_or(|found| found.is_file())
+    path.symlink_metadata().ok().is_none_or(|found| found.is_file())
 }

@@ -52,15 +52,10 @@ impl Import {
             },
             Some(chunk) => {
                 progress.count(&activity, chunk.len());
-                ImportVolumeRequest {
-                    chunk: chunk.into(),
-                    ..ImportVolumeRequest::default()
-                }
+                ImportVolumeRequest { chunk: chunk.into(), ..ImportVolumeRequest::default() }
             }
         };
-        upload
-            .run(message, async |messages| volumes.import(messages).await)
-            .await?;
+        upload.run(message, async |messages| volumes.import(messages).await).await?;
         drop(progress);
         // An import also works on a worker, without a swarm and without a leader.
         let others = tokio::time::timeout(ANSWER_MAX, Box::pin(other_nodes(&connection))).await;
@@ -117,10 +112,8 @@ mod tests {
         ] {
             let mut node = types::testing::node(4);
             node.status.state = state;
-            node.description.as_mut().unwrap().volumes = vec![NodeVolume {
-                name: name.to_owned(),
-                ..NodeVolume::default()
-            }];
+            node.description.as_mut().unwrap().volumes =
+                vec![NodeVolume { name: name.to_owned(), ..NodeVolume::default() }];
             let warning = other_copy("db", &[node]);
             let names_it = warning.map(|text| text.contains("--node n4 --replace"));
             assert_eq!(names_it, expected, "{name} {state}");

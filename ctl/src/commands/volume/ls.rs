@@ -51,9 +51,7 @@ impl Ls {
             Ok(selected.iter().map(columns).collect())
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes
-            .list(host, COLUMNS.into(), with_sizes, read, print)
-            .await
+        self.nodes.list(host, COLUMNS.into(), with_sizes, read, print).await
     }
 }
 
@@ -131,10 +129,7 @@ mod tests {
         ] {
             assert_eq!(show(filters, "{{.Name}}"), expected, "{filters:?}");
         }
-        let details = show(
-            &["driver=nfs"],
-            "{{.Scope}} {{.Links}} {{.Size}} {{.Labels}}",
-        );
+        let details = show(&["driver=nfs"], "{{.Scope}} {{.Links}} {{.Size}} {{.Labels}}");
         assert_eq!(details, "global 0 N/A team=shop\n");
     }
 }

@@ -73,9 +73,7 @@ pub(crate) async fn needed_volumes(
     connection: &Connection,
     key: &str,
 ) -> Result<Vec<String>, Error> {
-    let request = ListNeededVolumesRequest {
-        key: key.to_owned(),
-    };
+    let request = ListNeededVolumesRequest { key: key.to_owned() };
     let needed = connection.control().list_needed_volumes(request).await?;
     Ok(needed.into_inner().volumes)
 }
@@ -93,12 +91,8 @@ pub(crate) async fn empty_node(
             return Error::join(errors).map(|()| tried);
         };
         tried.insert(volume.clone());
-        let request = MoveVolumeRequest {
-            volume,
-            from: key.to_owned(),
-            to: String::new(),
-            cancel: false,
-        };
+        let request =
+            MoveVolumeRequest { volume, from: key.to_owned(), to: String::new(), cancel: false };
         match move_volume(connection, request, &mut tried).await {
             Ok(_) => {}
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
@@ -113,12 +107,7 @@ async fn move_volume(
     request: MoveVolumeRequest,
     tried: &mut BTreeSet<String>,
 ) -> Result<BTreeSet<String>, Error> {
-    let id = connection
-        .control()
-        .move_volume(request)
-        .await?
-        .into_inner()
-        .id;
+    let id = connection.control().move_volume(request).await?.into_inner().id;
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
@@ -141,9 +130,7 @@ async fn move_volume(
         ));
     }
     if moved.pending.contains(&moved.to) {
-        output::note(format!(
-            "warning: node {to} is not connected, and the tasks wait for it"
-        ));
+        output::note(format!("warning: node {to} is not connected, and the tasks wait for it"));
     }
     Ok(moved.volumes)
 }

@@ -70,9 +70,9 @@ impl Document {
     pub(crate) fn check(&self) -> Result<(), Error> {
         match &self.endpoint {
             Endpoint::Socket { host } => DaemonAddress::parse(host).map(drop),
-            Endpoint::Remote { managers, .. } if managers.is_empty() => Err(Error::Failed(
-                format!("context {} has no managers", self.name),
-            )),
+            Endpoint::Remote { managers, .. } if managers.is_empty() => {
+                Err(Error::Failed(format!("context {} has no managers", self.name)))
+            }
             Endpoint::Remote { .. } => self.endpoint.credential().map(drop),
         }
     }
@@ -95,13 +95,7 @@ impl Document {
 impl Endpoint {
     /// Credentials for remote managers. `None` for a socket.
     pub(crate) fn credential(&self) -> Result<Option<identity::ClientCredential>, Error> {
-        let Self::Remote {
-            root,
-            certificate,
-            key,
-            ..
-        } = self
-        else {
+        let Self::Remote { root, certificate, key, .. } = self else {
             return Ok(None);
         };
         let broken =
@@ -159,10 +153,7 @@ mod tests {
             ("", "invalid context"),
             ("{}", "invalid context"),
             (r#"{"Name":"a"}"#, "invalid context"),
-            (
-                r#"{"Version":2,"Name":"a","Host":"unix:///a"}"#,
-                "install a newer version",
-            ),
+            (r#"{"Version":2,"Name":"a","Host":"unix:///a"}"#, "install a newer version"),
             (r#"{"Name":"a","Host":"tcp://1.2.3.4"}"#, "tcp://1.2.3.4"),
             (
                 r#"{"Name":"a","Managers":[],"Root":"","Certificate":"","Key":""}"#,

@@ -24,11 +24,9 @@ pub(crate) struct ContextStore {
 impl ContextStore {
     /// The store in the user's home directory.
     pub(crate) fn of_user() -> Result<Self, Error> {
-        let home = std::env::var_os("HOME")
-            .filter(|home| !home.is_empty())
-            .ok_or_else(|| {
-                Error::Failed("cannot find contexts in ~/.swarm: HOME is not set".to_owned())
-            })?;
+        let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).ok_or_else(|| {
+            Error::Failed("cannot find contexts in ~/.swarm: HOME is not set".to_owned())
+        })?;
         Ok(Self::at(Path::new(&home).join(".swarm")))
     }
 
@@ -59,9 +57,7 @@ impl ContextStore {
                 version: FormatVersion,
                 name: name.to_owned(),
                 description: "Daemon on this host".to_owned(),
-                endpoint: Endpoint::Socket {
-                    host: HOST_DEFAULT.to_owned(),
-                },
+                endpoint: Endpoint::Socket { host: HOST_DEFAULT.to_owned() },
             });
         }
         check_name(name)?;
@@ -150,10 +146,7 @@ impl ContextStore {
     /// Sets the current context.
     pub(crate) fn use_context(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join("current");
-        let failed = |source| Error::File {
-            path: path.clone(),
-            source,
-        };
+        let failed = |source| Error::File { path: path.clone(), source };
         if name == DEFAULT {
             return files::remove(&path).map_err(failed);
         }
@@ -196,11 +189,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
 
 /// Writes a new file that only its owner can read. Fails if the file exists.
 pub(crate) fn write_new(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     let written = file.write_all(content).and_then(|()| file.sync_all());
     if written.is_err() {
         drop(std::fs::remove_file(path));
@@ -227,9 +216,7 @@ mod tests {
             version: FormatVersion,
             name: name.to_owned(),
             description: String::new(),
-            endpoint: Endpoint::Socket {
-                host: format!("unix:///run/{name}.sock"),
-            },
+            endpoint: Endpoint::Socket { host: format!("unix:///run/{name}.sock") },
         }
     }
 

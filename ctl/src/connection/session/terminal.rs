@@ -49,16 +49,10 @@ pub(super) enum Notice {
 /// Signals that this process receives for the program.
 pub(super) struct Notices(Vec<(SignalKind, Signal)>);
 
-const INTERRUPTS: [SignalKind; 3] = [
-    SignalKind::interrupt(),
-    SignalKind::quit(),
-    SignalKind::terminate(),
-];
-const OTHERS: [SignalKind; 3] = [
-    SignalKind::hangup(),
-    SignalKind::user_defined1(),
-    SignalKind::user_defined2(),
-];
+const INTERRUPTS: [SignalKind; 3] =
+    [SignalKind::interrupt(), SignalKind::quit(), SignalKind::terminate()];
+const OTHERS: [SignalKind; 3] =
+    [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()];
 
 impl Notices {
     /// Without `with_others`, there is no [`Notice::Signal`], and such signals keep their effect.

@@ -43,10 +43,8 @@ impl HealthFlags {
     /// Applies the given flags to the container spec.
     pub(crate) fn apply(self, container: &mut ContainerSpec) -> Result<(), Error> {
         if self.no_healthcheck {
-            container.healthcheck = Some(Healthcheck {
-                test: vec!["NONE".to_owned()],
-                ..Healthcheck::default()
-            });
+            container.healthcheck =
+                Some(Healthcheck { test: vec!["NONE".to_owned()], ..Healthcheck::default() });
             return Ok(());
         }
         let mut check = container.healthcheck.clone().unwrap_or_default();
@@ -78,9 +76,7 @@ impl HealthFlags {
         if let Some(retries) = self.health_retries {
             check.retries = u32::try_from(retries).map_err(|_| {
                 let max = u32::MAX;
-                Error::Usage(format!(
-                    "invalid value {retries} for --health-retries: at most {max}"
-                ))
+                Error::Usage(format!("invalid value {retries} for --health-retries: at most {max}"))
             })?;
         }
         container.healthcheck = (check != Healthcheck::default()).then_some(check);
@@ -106,16 +102,11 @@ mod tests {
         let check = container.healthcheck.clone().unwrap();
         assert_eq!(check.test, ["CMD-SHELL", "curl -f localhost"]);
         assert_eq!(check.retries, 2);
-        let none = HealthFlags {
-            no_healthcheck: true,
-            ..HealthFlags::default()
-        };
+        let none = HealthFlags { no_healthcheck: true, ..HealthFlags::default() };
         none.apply(&mut container).unwrap();
         assert_eq!(container.healthcheck.clone().unwrap().test, ["NONE"]);
-        let again = HealthFlags {
-            health_interval: Some(Duration::from_secs(1)),
-            ..HealthFlags::default()
-        };
+        let again =
+            HealthFlags { health_interval: Some(Duration::from_secs(1)), ..HealthFlags::default() };
         again.apply(&mut container).unwrap();
         assert_eq!(container.healthcheck.unwrap().test, Vec::<String>::new());
     }

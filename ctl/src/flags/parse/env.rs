@@ -39,10 +39,8 @@ pub(crate) fn file(
     path: &Path,
     local: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, Error> {
-    let bytes = std::fs::read(path).map_err(|source| Error::File {
-        path: path.to_owned(),
-        source,
-    })?;
+    let bytes =
+        std::fs::read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
     let text = types::text_file::decode(&bytes)
         .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
     let variables = syntax::env::lines(&text, local);

@@ -53,12 +53,7 @@ pub(crate) fn pools(flags: PoolFlags) -> Result<Vec<AddressPool>, String> {
     let mut pools: Vec<AddressPool> = flags
         .subnets
         .into_iter()
-        .map(|subnet| AddressPool {
-            subnet,
-            range: None,
-            gateway: None,
-            aux: [].into(),
-        })
+        .map(|subnet| AddressPool { subnet, range: None, gateway: None, aux: [].into() })
         .collect();
     let of = |pools: &[AddressPool], what: &str, address: IpAddr| {
         let found = pools.iter().position(|pool| pool.subnet.contains(&address));
@@ -69,19 +64,13 @@ pub(crate) fn pools(flags: PoolFlags) -> Result<Vec<AddressPool>, String> {
     for range in flags.ranges {
         let index = of(&pools, "range", range.network())?;
         if pools[index].range.replace(range).is_some() {
-            return Err(format!(
-                "more than one --ip-range for subnet {}",
-                pools[index].subnet
-            ));
+            return Err(format!("more than one --ip-range for subnet {}", pools[index].subnet));
         }
     }
     for gateway in flags.gateways {
         let index = of(&pools, "gateway", gateway)?;
         if pools[index].gateway.replace(gateway).is_some() {
-            return Err(format!(
-                "more than one --gateway for subnet {}",
-                pools[index].subnet
-            ));
+            return Err(format!("more than one --gateway for subnet {}", pools[index].subnet));
         }
     }
     for (name, address) in flags.aux {
@@ -101,8 +90,7 @@ pub(crate) fn aux(text: &str) -> Result<(String, IpAddr), String> {
 
 /// Parses a subnet in CIDR format.
 pub(crate) fn subnet(text: &str) -> Result<IpNet, String> {
-    text.parse()
-        .map_err(|_| "it must be a subnet like 10.1.0.0/24 or fd00:1::/64".to_owned())
+    text.parse().map_err(|_| "it must be a subnet like 10.1.0.0/24 or fd00:1::/64".to_owned())
 }
 
 #[cfg(test)]
@@ -119,18 +107,9 @@ mod tests {
         assert_eq!(long.driver_options["x"], "y,z");
         for (text, expected) in [
             ("", "a network is required: use its name, or name=NAME"),
-            (
-                "alias=a",
-                "a network is required: use its name, or name=NAME",
-            ),
-            (
-                "name=a,ip=1",
-                "unexpected key \"ip\": valid keys are name, alias and driver-opt",
-            ),
-            (
-                "name=a,driver-opt=x",
-                "driver-opt \"x\" must be driver-opt=KEY=VALUE",
-            ),
+            ("alias=a", "a network is required: use its name, or name=NAME"),
+            ("name=a,ip=1", "unexpected key \"ip\": valid keys are name, alias and driver-opt"),
+            ("name=a,driver-opt=x", "driver-opt \"x\" must be driver-opt=KEY=VALUE"),
         ] {
             assert_eq!(attachment(text).unwrap_err(), expected);
         }
@@ -151,19 +130,9 @@ mod tests {
         assert_eq!(pools[1].gateway, Some(ip("fd00::9")));
         assert_eq!(pools[0].range, Some(net("10.1.0.128/25")));
         assert_eq!(pools[0].aux["router"], ip("10.1.0.200"));
-        let twice = PoolFlags {
-            gateways: vec![ip("10.1.0.1"), ip("10.1.0.2")],
-            ..flags.clone()
-        };
-        assert!(
-            super::pools(twice)
-                .unwrap_err()
-                .contains("more than one --gateway")
-        );
-        let outside = PoolFlags {
-            gateways: vec![ip("10.9.0.1")],
-            ..flags
-        };
+        let twice = PoolFlags { gateways: vec![ip("10.1.0.1"), ip("10.1.0.2")], ..flags.clone() };
+        assert!(super::pools(twice).unwrap_err().contains("more than one --gateway"));
+        let outside = PoolFlags { gateways: vec![ip("10.9.0.1")], ..flags };
         assert_eq!(
             super::pools(outside).unwrap_err(),
             "no matching subnet for gateway 10.9.0.1: add a --subnet that contains it"

@@ -11,27 +11,13 @@ use crate::output::format::list;
 
 fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskState) -> Task {
     let at = Timestamp::from_secs(created);
-    let container = ContainerSpec {
-        image: "web:1@sha256:00".into(),
-        ..ContainerSpec::default()
-    };
+    let container = ContainerSpec { image: "web:1@sha256:00".into(), ..ContainerSpec::default() };
     Task {
-        meta: Meta {
-            version: Version { index: created },
-            created_at: at,
-            updated_at: at,
-        },
+        meta: Meta { version: Version { index: created }, created_at: at, updated_at: at },
         slot,
         node_id: (state >= TaskState::Assigned).then(|| NodeId::from_number(1 + number % 2)),
-        spec: Arc::new(TaskSpec {
-            container,
-            ..TaskSpec::default()
-        }),
-        status: TaskStatus {
-            state,
-            timestamp: at,
-            ..TaskStatus::default()
-        },
+        spec: Arc::new(TaskSpec { container, ..TaskSpec::default() }),
+        status: TaskStatus { state, timestamp: at, ..TaskStatus::default() },
         desired_state: desired,
         ..types::testing::task(number << 70)
     }
@@ -62,10 +48,7 @@ fn tasks() -> Vec<Task> {
 }
 
 fn nodes() -> Nodes {
-    Nodes(BTreeMap::from([(
-        NodeId::from_number(1),
-        ("alpha".to_owned(), NodeStatus::default()),
-    )]))
+    Nodes(BTreeMap::from([(NodeId::from_number(1), ("alpha".to_owned(), NodeStatus::default()))]))
 }
 
 fn show(options: &TaskListOptions) -> String {
@@ -111,10 +94,7 @@ fn no_trunc_shows_full_text() {
     let shown = show(&options(true, None));
     assert!(shown.contains("web:1@sha256:00"), "{shown}");
     assert!(shown.contains("the kernel ran out of memory"), "{shown}");
-    assert!(
-        shown.contains(TaskId::from_number(1 << 70).as_str()),
-        "{shown}"
-    );
+    assert!(shown.contains(TaskId::from_number(1 << 70).as_str()), "{shown}");
 }
 
 #[test]
@@ -137,11 +117,7 @@ fn running_task_heads_its_slot_and_shows_a_lost_node() {
         (NodeState::Disconnected, false, " (node disconnected)"),
         (NodeState::Down, false, " (node down)"),
     ] {
-        let status = NodeStatus {
-            state,
-            is_unreachable,
-            ..NodeStatus::default()
-        };
+        let status = NodeStatus { state, is_unreachable, ..NodeStatus::default() };
         let nodes = Nodes([(NodeId::from_number(1), (String::new(), status))].into());
         // An update has failed beside the task that it was to replace.
         let tasks = vec![

@@ -77,11 +77,7 @@ impl wire::local_containers_server::LocalContainers for Recorder {
         &self,
         request: Request<wire::RestartRequest>,
     ) -> GrpcResult<wire::RestartResponse> {
-        self.request(
-            "restart",
-            &request.into_inner().key,
-            wire::RestartResponse {},
-        )
+        self.request("restart", &request.into_inner().key, wire::RestartResponse {})
     }
 
     async fn kill(&self, request: Request<wire::KillRequest>) -> GrpcResult<wire::KillResponse> {

@@ -27,9 +27,7 @@ impl wire::images_server::Images for Recorder {
         &self,
         request: Request<Streaming<wire::LoadRequest>>,
     ) -> GrpcResult<wire::LoadResponse> {
-        let chunks = request
-            .into_inner()
-            .map(|message| message.map(|it| it.chunk));
+        let chunks = request.into_inner().map(|message| message.map(|it| it.chunk));
         self.receive(chunks.boxed()).await?;
         self.record("load".to_owned());
         let image = wire::load_response::Loaded {
@@ -51,9 +49,7 @@ impl wire::images_server::Images for Recorder {
         let chunks = messages.map(|message| message.map(|it| it.chunk));
         self.receive(chunks.boxed()).await?;
         self.record(format!("import {} {:?}", first.name, first.changes));
-        Ok(Response::new(wire::ImportResponse {
-            id: "sha256:11".to_owned(),
-        }))
+        Ok(Response::new(wire::ImportResponse { id: "sha256:11".to_owned() }))
     }
 
     async fn list(

@@ -54,29 +54,19 @@ impl TestAuthority {
         records.requests.push(now);
         let response = Response::builder().header("Replay-Nonce", "nonce");
         if let Some(time) = records.outage {
-            return response
-                .status(503)
-                .header("Retry-After", time)
-                .body("<html>".into())
-                .unwrap();
+            return response.status(503).header("Retry-After", time).body("<html>".into()).unwrap();
         }
         let signed: Value = serde_json::from_slice(request.body()).unwrap_or_default();
         let payload: Value =
             serde_json::from_slice(&decode(&signed["payload"])).unwrap_or_default();
         let mut path = request.uri().path().split('/').skip(1);
-        let (resource, index) = (
-            path.next().unwrap(),
-            path.next().and_then(|it| it.parse().ok()),
-        );
+        let (resource, index) = (path.next().unwrap(), path.next().and_then(|it| it.parse().ok()));
         let index = index.unwrap_or(records.orders.len());
         let body = match records.handle(resource, index, &payload, now) {
             Value::String(text) => text,
             json => json.to_string(),
         };
-        response
-            .header("Location", format!("{URL}/order/{index}"))
-            .body(body.into())
-            .unwrap()
+        response.header("Location", format!("{URL}/order/{index}")).body(body.into()).unwrap()
     }
 }
 
@@ -102,11 +92,7 @@ impl Records {
                 chain: String::new(),
             }),
             "challenge" => {
-                self.orders[index].status = if self.fails_validation {
-                    "invalid"
-                } else {
-                    "ready"
-                }
+                self.orders[index].status = if self.fails_validation { "invalid" } else { "ready" }
             }
             "finalize" => {
                 let order = &mut self.orders[index];
@@ -133,9 +119,7 @@ impl Records {
 }
 
 fn decode(text: &Value) -> Vec<u8> {
-    BASE64_URL_SAFE_NO_PAD
-        .decode(text.as_str().unwrap_or_default())
-        .unwrap()
+    BASE64_URL_SAFE_NO_PAD.decode(text.as_str().unwrap_or_default()).unwrap()
 }
 
 /// A certificate for 90 days.

@@ -33,11 +33,7 @@ fn tasks_without_networks_become_pending() {
     let plan = world.plan();
     let sizes: Vec<_> = plan.transactions.iter().map(Vec::len).collect();
     assert_eq!(sizes, [200, 200, 50]);
-    assert_eq!(
-        world.plan(),
-        plan,
-        "the plan is repeated until it is committed"
-    );
+    assert_eq!(world.plan(), plan, "the plan is repeated until it is committed");
     world.settle();
     let pending = |task: &&Arc<types::Task>| task.status.state == TaskState::Pending;
     assert_eq!(world.state.tasks().filter(pending).count(), 450);
@@ -100,18 +96,10 @@ fn address_families_share_a_segment() {
     assert!(subnets[3].starts_with("fd") && subnets[3].ends_with(" 4097"));
     let own = &world.subnets(2)[1];
     assert!(own.starts_with("fd") && own.ends_with(" 4098"), "{own}");
-    assert!(
-        world
-            .addresses(1)
-            .starts_with("10.1.0.3 fd00:1::3 10.0.0.3 fd")
-    );
+    assert!(world.addresses(1).starts_with("10.1.0.3 fd00:1::3 10.0.0.3 fd"));
     world.change_leader();
     world.settle();
-    assert_eq!(
-        &world.subnets(2)[1],
-        own,
-        "the prefix depends on the cluster only"
-    );
+    assert_eq!(&world.subnets(2)[1], own, "the prefix depends on the cluster only");
 }
 
 #[test]
@@ -129,15 +117,9 @@ fn allocation_order_survives_leader_change() {
             world.change_leader();
         }
         let remove = ObjectId::Task(TaskId::from_number(id));
-        world.apply(vec![Action::Remove {
-            id: remove,
-            version: None,
-        }]);
+        world.apply(vec![Action::Remove { id: remove, version: None }]);
     }
-    let expected: Vec<_> = (3..=14)
-        .chain(3..=10)
-        .map(|n| format!("10.0.0.{n}"))
-        .collect();
+    let expected: Vec<_> = (3..=14).chain(3..=10).map(|n| format!("10.0.0.{n}")).collect();
     assert_eq!(given, expected, "released addresses are reused last");
 }
 
@@ -196,11 +178,7 @@ fn exhaustion_is_reported_and_resolved() {
     assert_eq!(task.status.message, "waiting for addresses");
     let large = world.state.network(NetworkId::from_number(2)).unwrap();
     let free = world.state.allocations().free(large, &large.subnets[0]);
-    assert_eq!(
-        free,
-        253 - 5,
-        "waiting tasks have no addresses on other networks"
-    );
+    assert_eq!(free, 253 - 5, "waiting tasks have no addresses on other networks");
 
     world.change_leader();
     world.settle();
@@ -216,11 +194,7 @@ fn exhaustion_is_reported_and_resolved() {
         desired: TaskState::Shutdown,
     }]);
     world.settle();
-    assert_eq!(
-        world.addresses(6),
-        "",
-        "a task that will not run needs no address"
-    );
+    assert_eq!(world.addresses(6), "", "a task that will not run needs no address");
 }
 
 #[test]
@@ -232,9 +206,7 @@ fn tasks_wait_for_address_of_service() {
     world.task(1, 1);
     world.settle();
     assert!(
-        world
-            .addresses(1)
-            .starts_with("NEW network second has no subnet: every IPv4 subnet"),
+        world.addresses(1).starts_with("NEW network second has no subnet: every IPv4 subnet"),
         "{}",
         world.addresses(1)
     );
@@ -252,15 +224,8 @@ fn allocated_ports_are_stable() {
     let mut world = World::new();
     world.create(ingress(9));
     let chosen = port(30_000, 80, PublishMode::Ingress);
-    let (auto, host) = (
-        port(0, 81, PublishMode::Ingress),
-        port(0, 82, PublishMode::Host),
-    );
-    world.create(service(
-        1,
-        &[],
-        &[chosen.clone(), auto.clone(), host.clone()],
-    ));
+    let (auto, host) = (port(0, 81, PublishMode::Ingress), port(0, 82, PublishMode::Host));
+    world.create(service(1, &[], &[chosen.clone(), auto.clone(), host.clone()]));
     world.create(service(2, &[], std::slice::from_ref(&auto)));
     world.settle();
     assert_eq!(world.endpoint(1).1, [30_000, 30_001, 0]);
@@ -283,11 +248,7 @@ fn allocated_ports_are_stable() {
     world.task(1, 1);
     world.task(2, 3);
     world.settle();
-    assert_eq!(
-        world.addresses(1),
-        "",
-        "without ports there is no ingress attachment"
-    );
+    assert_eq!(world.addresses(1), "", "without ports there is no ingress attachment");
     assert!(world.addresses(2).starts_with("10.255.0."));
 }
 
@@ -300,11 +261,7 @@ fn host_ports_are_assigned_to_task() {
     world.settle();
     let task = world.state.task(TaskId::from_number(1)).unwrap();
     assert_eq!((&task.host_ports, task.attachments.len()), (&vec![host], 0));
-    assert_eq!(
-        world.endpoint(1).0.len(),
-        0,
-        "host mode needs no virtual IP"
-    );
+    assert_eq!(world.endpoint(1).0.len(), 0, "host mode needs no virtual IP");
 }
 
 #[test]
@@ -320,11 +277,7 @@ fn endpoint_follows_changes_of_spec() {
     world.settle();
     assert_eq!(world.endpoint(1).0, ["10.0.0.2/24"]);
     let task = world.state.task(TaskId::from_number(1)).unwrap();
-    let on: Vec<_> = task
-        .attachments
-        .iter()
-        .map(|on| on.addresses.len())
-        .collect();
+    let on: Vec<_> = task.attachments.iter().map(|on| on.addresses.len()).collect();
     assert_eq!(on, [1, 0], "the node allocates addresses of a bridge");
     assert_eq!(world.subnets(3), Vec::<String>::new());
 
@@ -346,10 +299,7 @@ fn endpoint_follows_changes_of_spec() {
     world.end(1);
     remove_service(&mut world, 1);
     let held = [1, 2].map(|id| {
-        let held = world
-            .state
-            .allocations()
-            .addresses(NetworkId::from_number(id));
+        let held = world.state.allocations().addresses(NetworkId::from_number(id));
         held.count()
     });
     assert_eq!(held, [0, 0], "all addresses are released");
@@ -368,10 +318,7 @@ fn tasks_without_service_become_pending() {
     assert_eq!(task.status.state, TaskState::Pending);
     world.apply(vec![Action::TaskStatus {
         task: TaskId::from_number(1),
-        status: TaskStatus {
-            state: TaskState::Shutdown,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Shutdown, ..TaskStatus::default() },
     }]);
     world.settle();
 }
@@ -382,10 +329,8 @@ fn tasks_wait_for_unresolved_networks() {
     let web = service(1, &[], &[]);
     let mut task = Task::new(TaskId::from_number(1), &web, 1);
     // The control API resolves all names, but the store may contain one nevertheless.
-    Arc::make_mut(&mut task.spec).networks = vec![NetworkAttachmentSpec {
-        target: "back".into(),
-        ..NetworkAttachmentSpec::default()
-    }];
+    Arc::make_mut(&mut task.spec).networks =
+        vec![NetworkAttachmentSpec { target: "back".into(), ..NetworkAttachmentSpec::default() }];
     world.create(web);
     world.create(task);
     world.settle();

@@ -38,10 +38,7 @@ impl ControlApi {
         loop {
             let mut cluster = plan(&*self.stored_cluster()?, &update, &new_key)?;
             cluster.acme_account = account.clone().or(cluster.acme_account);
-            match self
-                .propose(vec![Action::Update(Object::from(cluster))])
-                .await
-            {
+            match self.propose(vec![Action::Update(Object::from(cluster))]).await {
                 Ok(_) => return self.cluster(),
                 // If there are new settings, `plan` compares the version that the user read.
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
@@ -57,10 +54,7 @@ impl ControlApi {
         version: &mut Version,
     ) -> Result<Option<AcmeAccount>, Error> {
         let before = self.stored_cluster()?;
-        let Some(settings) = spec
-            .routes
-            .as_mut()
-            .filter(|_| before.meta.version == *version)
+        let Some(settings) = spec.routes.as_mut().filter(|_| before.meta.version == *version)
         else {
             return Ok(None);
         };
@@ -113,9 +107,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
     let mut cluster = cluster.clone();
     if let Some((spec, version)) = &update.spec {
         if cluster.meta.version != *version {
-            return Err(Error::Stale {
-                object: "the swarm".to_owned(),
-            });
+            return Err(Error::Stale { object: "the swarm".to_owned() });
         }
         if cluster.spec.network != spec.network {
             return Err(Error::Precondition(
@@ -125,9 +117,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
         cluster.spec = ClusterSpec {
             // Earlier clients do not know it.
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
-            verify_local_images: spec
-                .verify_local_images
-                .or(cluster.spec.verify_local_images),
+            verify_local_images: spec.verify_local_images.or(cluster.spec.verify_local_images),
             routes: spec.routes.clone().or(cluster.spec.routes),
             ..spec.clone()
         };
@@ -165,11 +155,8 @@ mod tests {
     fn cluster(is_locked: bool, key: &str) -> Cluster {
         let mut cluster = testing::cluster();
         cluster.spec.autolock_managers = is_locked;
-        cluster.lock = ClusterLock {
-            unlock_key: key.to_owned(),
-            key_version: 3,
-            data_key_epoch: 5,
-        };
+        cluster.lock =
+            ClusterLock { unlock_key: key.to_owned(), key_version: 3, data_key_epoch: 5 };
         cluster
     }
 
@@ -198,21 +185,14 @@ mod tests {
         ];
         for ((before, autolock, unlock_key, data_keys), expected) in table {
             let after = lock(before, autolock, unlock_key, data_keys);
-            let found = (
-                after.unlock_key.as_str(),
-                after.key_version,
-                after.data_key_epoch,
-            );
+            let found = (after.unlock_key.as_str(), after.key_version, after.data_key_epoch);
             assert_eq!(found, expected, "{autolock} {unlock_key} {data_keys}");
         }
     }
 
     #[test]
     fn unlock_key_rotation_requires_autolock() {
-        let update = ClusterUpdate {
-            rotate_unlock_key: true,
-            ..ClusterUpdate::default()
-        };
+        let update = ClusterUpdate { rotate_unlock_key: true, ..ClusterUpdate::default() };
         let error = plan(&cluster(false, ""), &update, "new_key").unwrap_err();
         assert!(error.to_string().contains("not turned on"), "{error}");
     }
@@ -221,17 +201,9 @@ mod tests {
     fn stale_settings_are_rejected() {
         let before = cluster(false, "");
         let update = ClusterUpdate {
-            spec: Some((
-                before.spec.clone(),
-                Version {
-                    index: before.meta.version.index + 1,
-                },
-            )),
+            spec: Some((before.spec.clone(), Version { index: before.meta.version.index + 1 })),
             ..ClusterUpdate::default()
         };
-        assert!(matches!(
-            plan(&before, &update, "new_key"),
-            Err(Error::Stale { .. })
-        ));
+        assert!(matches!(plan(&before, &update, "new_key"), Err(Error::Stale { .. })));
     }
 }

@@ -31,14 +31,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         let newest = secret.newest();
         let has_driver = secret.spec.driver.is_some();
         let version = &mut reference.version;
-        resolve_version(
-            "secret",
-            name,
-            version,
-            newest,
-            has_driver,
-            &secret.versions,
-        )?;
+        resolve_version("secret", name, version, newest, has_driver, &secret.versions)?;
     }
     let mut configs = container.configs.clone();
     for reference in &mut configs {
@@ -63,10 +56,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
 }
 
 fn not_found(kind: Kind, name: &str) -> Error {
-    Error::NotFound {
-        kind,
-        key: name.to_owned(),
-    }
+    Error::NotFound { kind, key: name.to_owned() }
 }
 
 fn check_name(kind: &str, given: &str, stored: &str) -> Result<(), Error> {

@@ -10,17 +10,11 @@ use crate::testing::{Fixture, spec};
 use crate::{ContentChanged, Error, UpdateContent, UpdateService, key};
 
 fn named(name: &str) -> SecretSpec {
-    SecretSpec {
-        name: name.into(),
-        ..SecretSpec::default()
-    }
+    SecretSpec { name: name.into(), ..SecretSpec::default() }
 }
 
 fn config_named(name: &str) -> ConfigSpec {
-    ConfigSpec {
-        name: name.into(),
-        ..ConfigSpec::default()
-    }
+    ConfigSpec { name: name.into(), ..ConfigSpec::default() }
 }
 
 fn file(name: &str) -> ReferenceTarget {
@@ -104,16 +98,8 @@ async fn stored_secrets_are_encrypted() {
     let version = &secret.versions[0];
     assert!(!version.data.bytes().windows(7).any(|it| it == b"hunter2"));
     let id = types::secret::ContentId::Secret(secret.id);
-    let context = types::secret::ContentKey {
-        id,
-        version: 1,
-        task: None,
-    }
-    .context();
-    assert_eq!(
-        key.open(&context, version.data.bytes()).unwrap().as_slice(),
-        b"hunter2"
-    );
+    let context = types::secret::ContentKey { id, version: 1, task: None }.context();
+    assert_eq!(key.open(&context, version.data.bytes()).unwrap().as_slice(), b"hunter2");
     // The content is sealed for another name.
     let stolen = f.sealed("db", "hunter2");
     let error = f.api.create_secret(named("web"), Some(stolen)).await;
@@ -124,32 +110,17 @@ async fn stored_secrets_are_encrypted() {
 async fn names_are_unique_and_drivers_provide_content() {
     let f = Fixture::new(1, 0).await;
     let secret = f.secret("db", "a").await;
-    let taken = f
-        .api
-        .create_secret(named("DB"), Some(f.sealed("DB", "b")))
-        .await;
+    let taken = f.api.create_secret(named("DB"), Some(f.sealed("DB", "b"))).await;
     assert!(matches!(taken, Err(Error::NameTaken { .. })), "{taken:?}");
     let missing = f.api.create_secret(named("web"), None).await;
-    assert!(
-        missing
-            .unwrap_err()
-            .to_string()
-            .contains("less than 512000 bytes")
-    );
+    assert!(missing.unwrap_err().to_string().contains("less than 512000 bytes"));
     let mut external = named("vault");
-    external.driver = Some(Driver {
-        name: "vault".into(),
-        ..Driver::default()
-    });
+    external.driver = Some(Driver { name: "vault".into(), ..Driver::default() });
     let external = f.api.create_secret(external, None).await.unwrap();
     assert!(external.versions.is_empty());
     let error = f.update(&external, "x").await.unwrap_err();
     assert!(error.to_string().contains("driver"), "{error}");
-    let service = f
-        .api
-        .create_service(using("web", &[&external, &secret], &[]))
-        .await
-        .unwrap();
+    let service = f.api.create_service(using("web", &[&external, &secret], &[])).await.unwrap();
     assert_eq!(service.service.spec.task.container.secrets[0].version, 1);
 }
 
@@ -157,54 +128,25 @@ async fn names_are_unique_and_drivers_provide_content() {
 async fn references_are_checked_and_used_content_is_kept() {
     let f = Fixture::new(1, 0).await;
     let secret = f.secret("db", "a").await;
-    let config = f
-        .api
-        .create_config(config_named("app"), b"x".to_vec())
-        .await
-        .unwrap();
+    let config = f.api.create_config(config_named("app"), b"x".to_vec()).await.unwrap();
     for name in ["one", "two"] {
-        f.api
-            .create_service(using(name, &[&secret], &[&config]))
-            .await
-            .unwrap();
+        f.api.create_service(using(name, &[&secret], &[&config])).await.unwrap();
     }
     let error = f.api.remove_secret("db").await.unwrap_err().to_string();
-    assert_eq!(
-        error,
-        "secret \"db\" is in use by the following services: one, two"
-    );
+    assert_eq!(error, "secret \"db\" is in use by the following services: one, two");
     let error = f.api.remove_config("app").await.unwrap_err().to_string();
-    assert_eq!(
-        error,
-        "config \"app\" is in use by the following services: one, two"
-    );
+    assert_eq!(error, "config \"app\" is in use by the following services: one, two");
 
     let mut wrong = using("three", &[&secret], &[]);
     Arc::make_mut(&mut wrong.task).container.secrets[0].secret_name = "other".into();
     let error = f.api.create_service(wrong).await.unwrap_err();
-    assert!(
-        error.to_string().contains("malformed secret reference"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("malformed secret reference"), "{error}");
     let mut wrong = using("three", &[&secret], &[]);
     Arc::make_mut(&mut wrong.task).container.secrets[0].version = 7;
     let error = f.api.create_service(wrong).await.unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("no version 7: valid versions are 1"),
-        "{error}"
-    );
-    let twice = f
-        .api
-        .create_service(using("three", &[&secret, &secret], &[]))
-        .await;
-    assert!(
-        twice
-            .unwrap_err()
-            .to_string()
-            .contains("conflicting target")
-    );
+    assert!(error.to_string().contains("no version 7: valid versions are 1"), "{error}");
+    let twice = f.api.create_service(using("three", &[&secret, &secret], &[])).await;
+    assert!(twice.unwrap_err().to_string().contains("conflicting target"));
 
     for name in ["one", "two"] {
         f.api.remove_service(name).await.unwrap();
@@ -220,24 +162,14 @@ async fn new_content_updates_services_and_can_be_rolled_back() {
     let secret = f.secret("db", "a").await;
     let other = f.secret("other", "o").await;
     for name in ["one", "two"] {
-        f.api
-            .create_service(using(name, &[&secret], &[]))
-            .await
-            .unwrap();
+        f.api.create_service(using(name, &[&secret], &[])).await.unwrap();
     }
-    f.api
-        .create_service(using("aside", &[&other], &[]))
-        .await
-        .unwrap();
+    f.api.create_service(using("aside", &[&other], &[])).await.unwrap();
     let aside = f.api.get_service("aside").unwrap().service;
 
     let same = f.update(&secret, "a").await.unwrap();
     assert!(same.services.is_empty());
-    assert_eq!(
-        same.content.versions.len(),
-        1,
-        "the same content creates no version"
-    );
+    assert_eq!(same.content.versions.len(), 1, "the same content creates no version");
 
     let changed = f.update(&secret, "b").await.unwrap();
     assert_eq!((changed.services.len(), changed.content.newest()), (2, 2));
@@ -247,10 +179,7 @@ async fn new_content_updates_services_and_can_be_rolled_back() {
     assert!(matches!(stale, Error::Stale { .. }), "{stale}");
 
     let one = f.api.get_service("one").unwrap().service;
-    f.api
-        .update_service(UpdateService::rollback(one.id, one.meta.version))
-        .await
-        .unwrap();
+    f.api.update_service(UpdateService::rollback(one.id, one.meta.version)).await.unwrap();
     assert_eq!((f.version_of("one"), f.version_of("two")), (1, 2));
     // The same content updates the service that was rolled back.
     let again = f.update(&changed.content, "b").await.unwrap();
@@ -273,10 +202,7 @@ async fn updates_can_be_limited_to_services() {
     let unused = unused.unwrap_err().to_string();
     assert_eq!(unused, r#"service "other" does not use secret "db""#);
     let unknown = f.update_for(&secret, Some("b"), Some(&["web"])).await;
-    assert!(
-        matches!(unknown, Err(Error::NotFound { .. })),
-        "{unknown:?}"
-    );
+    assert!(matches!(unknown, Err(Error::NotFound { .. })), "{unknown:?}");
     assert_eq!(f.api.get_secret("db").unwrap().newest(), 1);
 
     let stored = f.update_for(&secret, Some("b"), Some(&[])).await.unwrap();
@@ -293,10 +219,7 @@ async fn many_services_are_updated_in_several_transactions() {
     let secret = f.secret("db", "a").await;
     for number in 0..230 {
         let name = format!("s{number}");
-        f.api
-            .create_service(using(&name, &[&secret], &[]))
-            .await
-            .unwrap();
+        f.api.create_service(using(&name, &[&secret], &[])).await.unwrap();
     }
     let before = f.store.state().version().index;
     let changed = f.update(&secret, "b").await.unwrap();
@@ -307,11 +230,7 @@ async fn many_services_are_updated_in_several_transactions() {
 #[tokio::test]
 async fn large_configs_get_new_versions() {
     let f = Fixture::new(1, 0).await;
-    let mut config = f
-        .api
-        .create_config(config_named("app"), vec![b'x'; 1_000_000])
-        .await
-        .unwrap();
+    let mut config = f.api.create_config(config_named("app"), vec![b'x'; 1_000_000]).await.unwrap();
     for number in 2..5 {
         let update = UpdateContent {
             id: config.id,
@@ -339,10 +258,7 @@ async fn only_labels_and_content_can_change() {
         services: None,
     };
     let renamed = f.api.update_secret(update(named("web"))).await.unwrap_err();
-    assert!(
-        renamed.to_string().contains("only updates to Labels"),
-        "{renamed}"
-    );
+    assert!(renamed.to_string().contains("only updates to Labels"), "{renamed}");
     let before = f.stored("db").versions.clone();
     let mut labeled = named("db");
     labeled.labels.insert("owner".into(), "ops".into());

@@ -9,9 +9,7 @@ use crate::Error;
 use crate::testing::{Fixture, spec};
 
 fn filters(text: &str) -> Vec<Filter> {
-    text.split_whitespace()
-        .map(|text| text.parse().unwrap())
-        .collect()
+    text.split_whitespace().map(|text| text.parse().unwrap()).collect()
 }
 
 #[tokio::test]
@@ -37,10 +35,7 @@ async fn services_and_tasks_are_selected() {
     let mut labeled = spec("web");
     labeled.labels.insert("owner".into(), "ops".into());
     let web = fixture.api.create_service(labeled).await.unwrap().service;
-    let agent = ServiceSpec {
-        mode: types::service::ServiceMode::Global {},
-        ..spec("agent")
-    };
+    let agent = ServiceSpec { mode: types::service::ServiceMode::Global {}, ..spec("agent") };
     fixture.api.create_service(agent).await.unwrap();
     for (text, expected) in [
         ("mode=global", "agent"),
@@ -76,20 +71,15 @@ async fn networks_are_selected_and_pruned() {
     let fixture = Fixture::new(1, 0).await;
     let api = &fixture.api;
     for name in ["web", "db", "test"] {
-        let mut spec = NetworkSpec {
-            name: name.to_owned(),
-            ..NetworkSpec::default()
-        };
+        let mut spec = NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
         if name == "test" {
             spec.labels.insert("stage".into(), "test".into());
         }
         api.create_network(spec).await.unwrap();
     }
     let mut used = spec("web");
-    Arc::make_mut(&mut used.task).networks = vec![types::network::NetworkAttachmentSpec {
-        target: "web".into(),
-        ..Default::default()
-    }];
+    Arc::make_mut(&mut used.task).networks =
+        vec![types::network::NetworkAttachmentSpec { target: "web".into(), ..Default::default() }];
     api.create_service(used).await.unwrap();
     let names = |text: &str| {
         let networks = api.list_networks(&filters(text)).unwrap();
@@ -118,10 +108,7 @@ async fn networks_are_selected_and_pruned() {
 async fn configs_are_selected() {
     let fixture = Fixture::new(1, 0).await;
     for name in ["app", "web"] {
-        let mut spec = ConfigSpec {
-            name: name.to_owned(),
-            ..ConfigSpec::default()
-        };
+        let mut spec = ConfigSpec { name: name.to_owned(), ..ConfigSpec::default() };
         spec.labels.insert("for".into(), name.into());
         fixture.api.create_config(spec, vec![1]).await.unwrap();
     }
@@ -130,8 +117,5 @@ async fn configs_are_selected() {
         assert_eq!(configs.len(), expected, "{text}");
     }
     let unknown = fixture.api.list_secrets(&filters("color=red")).unwrap_err();
-    assert_eq!(
-        unknown.to_string(),
-        "invalid filter \"color\": valid filters are id, name, label"
-    );
+    assert_eq!(unknown.to_string(), "invalid filter \"color\": valid filters are id, name, label");
 }

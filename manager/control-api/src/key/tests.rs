@@ -54,22 +54,9 @@ async fn task_name_selects_live_task() {
     let old = fixture.task(1, &web, 1, 2, TaskState::Failed).await;
     let new = fixture.task(2, &web, 1, 2, TaskState::Running).await;
     let find = |key: &str| fixture.api.get_task(key).map(|task| task.id);
-    assert!(
-        find("web.1")
-            .unwrap_err()
-            .to_string()
-            .contains("ambiguous (2 matches")
-    );
-    fixture
-        .act(Action::TaskDesired {
-            task: old,
-            desired: TaskState::Shutdown,
-        })
-        .await;
+    assert!(find("web.1").unwrap_err().to_string().contains("ambiguous (2 matches"));
+    fixture.act(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
     assert_eq!(find("web.1"), Ok(new));
     assert_eq!(find(old.as_str()), Ok(old));
-    assert_eq!(
-        find("web.2").unwrap_err().to_string(),
-        "task web.2 not found"
-    );
+    assert_eq!(find("web.2").unwrap_err().to_string(), "task web.2 not found");
 }

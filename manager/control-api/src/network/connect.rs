@@ -63,15 +63,8 @@ impl ControlApi {
                 Err((RefusalReason::Stale, address)) => return Err(in_use(address)),
                 checked => checked.map_err(Error::from_check)?,
             }
-            let action = Action::TaskConnect {
-                task: task.id,
-                attachment: attachment.clone(),
-            };
-            match self
-                .proposer
-                .propose_recorded(vec![action], self.record())
-                .await
-            {
+            let action = Action::TaskConnect { task: task.id, attachment: attachment.clone() };
+            match self.proposer.propose_recorded(vec![action], self.record()).await {
                 Ok(_) => return Ok(attachment),
                 // Another task has allocated the address. Another one may be free.
                 Err(ProposeError::Refused(refusal)) if refusal.reason == RefusalReason::Stale => {
@@ -92,13 +85,8 @@ impl ControlApi {
     pub async fn disconnect_network(&self, network: &str, task: &str) -> Result<(), Error> {
         let state = self.state();
         let (network, task) = find(&state, network, task)?;
-        state
-            .check_disconnection(task.id, network.id)
-            .map_err(Error::from_check)?;
-        let action = Action::TaskDisconnect {
-            task: task.id,
-            network: network.id,
-        };
+        state.check_disconnection(task.id, network.id).map_err(Error::from_check)?;
+        let action = Action::TaskDisconnect { task: task.id, network: network.id };
         self.propose(vec![action]).await.map(drop)
     }
 }
@@ -155,10 +143,7 @@ mod tests {
     }
 
     async fn outcome(fixture: &Fixture, task: &str, addresses: &[&str]) -> String {
-        let attachment = fixture
-            .api
-            .connect_network(&requested(task, addresses))
-            .await;
+        let attachment = fixture.api.connect_network(&requested(task, addresses)).await;
         attachment.map_or_else(|error| error.to_string(), |it| it.addresses[0].to_string())
     }
 
@@ -169,11 +154,7 @@ mod tests {
         let service = fixture.service("web").await;
         for number in 1..=6 {
             let slot = u64::try_from(number).unwrap();
-            let state = if number == 6 {
-                TaskState::Starting
-            } else {
-                TaskState::Running
-            };
+            let state = if number == 6 { TaskState::Starting } else { TaskState::Running };
             fixture.task(number, &service, slot, 2, state).await;
         }
         let connect = async |task: &str, addresses| outcome(&fixture, task, addresses).await;
@@ -181,26 +162,15 @@ mod tests {
         assert_eq!(connect("web.2", &["10.0.9.4"]).await, "10.0.9.4/29");
         for (task, addresses, expected) in [
             ("web.3", &["10.0.9.4"][..], "is in use: omit --ip"),
-            (
-                "web.3",
-                &["10.0.9.9"],
-                "10.0.9.9 is not in a subnet of network side",
-            ),
+            ("web.3", &["10.0.9.9"], "10.0.9.9 is not in a subnet of network side"),
             ("web.3", &["10.0.9.7"], "not an available address"),
-            (
-                "web.3",
-                &["10.0.9.5", "10.0.9.6"],
-                "one address per address family",
-            ),
+            ("web.3", &["10.0.9.5", "10.0.9.6"], "one address per address family"),
             ("web.1", &[], "is already connected"),
             ("web.6", &[], "only running tasks"),
             ("web.9", &[], "not found"),
         ] {
             let outcome = connect(task, addresses).await;
-            assert!(
-                outcome.contains(expected),
-                "{task} {addresses:?}: {outcome}"
-            );
+            assert!(outcome.contains(expected), "{task} {addresses:?}: {outcome}");
         }
         assert_eq!(
             connect("web.3", &[]).await,
@@ -216,11 +186,7 @@ mod tests {
         let state = fixture.api.state();
         let tasks = state.allocations().tasks_on(network.id).count();
         assert_eq!(tasks, 5, "all attachments are stored");
-        fixture
-            .api
-            .disconnect_network("side", "web.1")
-            .await
-            .unwrap();
+        fixture.api.disconnect_network("side", "web.1").await.unwrap();
         let again = fixture.api.disconnect_network("side", "web.1").await;
         assert!(again.unwrap_err().to_string().contains("is not connected"));
         assert_eq!(connect("web.7", &[]).await, "10.0.9.2/29");

@@ -17,19 +17,11 @@ use crate::Error;
 use crate::testing::{Fixture, spec};
 
 fn pool(subnet: &str) -> AddressPool {
-    AddressPool {
-        subnet: subnet.parse().unwrap(),
-        range: None,
-        gateway: None,
-        aux: [].into(),
-    }
+    AddressPool { subnet: subnet.parse().unwrap(), range: None, gateway: None, aux: [].into() }
 }
 
 fn network(name: &str, change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
-    let mut spec = NetworkSpec {
-        name: name.into(),
-        ..NetworkSpec::default()
-    };
+    let mut spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
     change(&mut spec);
     spec
 }
@@ -61,9 +53,7 @@ fn publishing(name: &str, published: u16, mode: PublishMode) -> ServiceSpec {
 
 async fn create(fixture: &Fixture, spec: NetworkSpec) -> String {
     match fixture.api.create_network(spec).await {
-        Ok(created) => format!("ok {}", created.warnings.join(" "))
-            .trim()
-            .to_owned(),
+        Ok(created) => format!("ok {}", created.warnings.join(" ")).trim().to_owned(),
         Err(error) => error.to_string(),
     }
 }
@@ -80,10 +70,7 @@ async fn check_errors(table: &[Case]) {
     for (change, expected) in table {
         let fixture = Fixture::new(1, 0).await;
         let outcome = create(&fixture, network("net", change)).await;
-        assert!(
-            outcome.contains(expected),
-            "{outcome:?} does not contain {expected:?}"
-        );
+        assert!(outcome.contains(expected), "{outcome:?} does not contain {expected:?}");
         let stored = fixture.api.list_networks(&[]).unwrap().len();
         assert_eq!(stored, if *expected == "ok" { 4 } else { 3 }, "{expected}");
     }
@@ -96,24 +83,12 @@ async fn invalid_drivers_and_options_are_rejected() {
         (|s| s.name.clear(), "Name: name must be provided"),
         (|s| s.name = "a b".into(), "valid as a DNS name component"),
         (|s| s.ipv4 = false, "EnableIPv4: IPv4 cannot be disabled"),
-        (
-            |s| s.driver = NetworkDriver::Host,
-            "network \"host\" is predefined on every node",
-        ),
-        (
-            |s| s.driver = NetworkDriver::Macvlan,
-            "use --opt parent=NAME",
-        ),
-        (
-            |s| option(s, "encryption", ""),
-            "valid options are encrypted, com.docker",
-        ),
+        (|s| s.driver = NetworkDriver::Host, "network \"host\" is predefined on every node"),
+        (|s| s.driver = NetworkDriver::Macvlan, "use --opt parent=NAME"),
+        (|s| option(s, "encryption", ""), "valid options are encrypted, com.docker"),
         (|s| option(s, "mtu", "9"), "it must be 576 to 65535"),
         (|s| option(s, "mtu", "1400"), "ok"),
-        (
-            |s| option(s, "com.docker.network.driver.overlay.vxlanid_list", "x"),
-            "is not a list of",
-        ),
+        (|s| option(s, "com.docker.network.driver.overlay.vxlanid_list", "x"), "is not a list of"),
         (
             |s| option(s, "com.docker.network.driver.overlay.vxlanid_list", "7,7"),
             "contains duplicates",
@@ -139,14 +114,8 @@ async fn invalid_drivers_and_options_are_rejected() {
             },
             "only overlay networks support encryption",
         ),
-        (
-            |s| s.config_only = true,
-            "configuration-only networks require driver bridge",
-        ),
-        (
-            |s| s.config_from = Some("x".into()),
-            "overlay networks do not support --config-from",
-        ),
+        (|s| s.config_only = true, "configuration-only networks require driver bridge"),
+        (|s| s.config_from = Some("x".into()), "overlay networks do not support --config-from"),
     ];
     check_errors(table).await;
 }
@@ -155,15 +124,7 @@ async fn invalid_drivers_and_options_are_rejected() {
 async fn reserved_names_and_labels_are_rejected() {
     let table: &[Case] = &[
         (|s| s.name = "host".into(), "already exists"),
-        (
-            |s| {
-                drop(
-                    s.labels
-                        .insert("com.docker.swarm.predefined".into(), String::new()),
-                )
-            },
-            "omit it",
-        ),
+        (|s| drop(s.labels.insert("com.docker.swarm.predefined".into(), String::new())), "omit it"),
     ];
     check_errors(table).await;
 }

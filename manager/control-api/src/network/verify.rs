@@ -15,11 +15,8 @@ impl ControlApi {
         key: &str,
         with_hosts: bool,
     ) -> Result<Vec<NodeCheck>, Error> {
-        let network_id = if key.is_empty() {
-            None
-        } else {
-            Some(key::network(&self.state(), key)?.id)
-        };
+        let network_id =
+            if key.is_empty() { None } else { Some(key::network(&self.state(), key)?.id) };
         let mut checks = self.leader.check_networks(with_hosts).await?;
         if let Some(network_id) = network_id {
             checks
@@ -72,10 +69,7 @@ mod tests {
     async fn key_selects_one_network() {
         let fixture = Fixture::new(1, 0).await;
         let api = &fixture.api;
-        let spec = |name: &str| NetworkSpec {
-            name: name.to_owned(),
-            ..NetworkSpec::default()
-        };
+        let spec = |name: &str| NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
         let front = api.create_network(spec("front")).await.unwrap().network.id;
         let back = api.create_network(spec("back")).await.unwrap().network.id;
         *fixture.leader.checks.lock().unwrap() = vec![
@@ -85,9 +79,7 @@ mod tests {
         ];
         let shown = |checks: Vec<NodeCheck>| -> Vec<(String, usize)> {
             let shown = checks.into_iter();
-            shown
-                .map(|one| (one.hostname, one.check.differences.len()))
-                .collect()
+            shown.map(|one| (one.hostname, one.check.differences.len())).collect()
         };
         let all = shown(api.verify_networks("", false).await.unwrap());
         assert_eq!(all, [("n1".into(), 3), ("n2".into(), 2), ("n3".into(), 1)]);
@@ -102,17 +94,9 @@ mod tests {
     async fn findings_of_the_leader_are_not_repeated() {
         let fixture = Fixture::new(1, 0).await;
         let subnet = "10.1.0.0/24".parse().unwrap();
-        let pool = AddressPool {
-            subnet,
-            range: None,
-            gateway: None,
-            aux: [].into(),
-        };
-        let spec = NetworkSpec {
-            name: "back".to_owned(),
-            pools: vec![pool],
-            ..NetworkSpec::default()
-        };
+        let pool = AddressPool { subnet, range: None, gateway: None, aux: [].into() };
+        let spec =
+            NetworkSpec { name: "back".to_owned(), pools: vec![pool], ..NetworkSpec::default() };
         fixture.api.create_network(spec).await.unwrap();
         let mut description = NodeDescription::default();
         description.network.machine_subnets = vec![subnet];

@@ -98,14 +98,10 @@ pub(super) fn of(state: &State, network: &Arc<Network>) -> NetworkView {
     });
     let needs_subnet = network.subnets.is_empty() && network.spec.driver.is_global();
     let exhaustion = match needs_subnet {
-        true => store::subnets::choose(state, network)
-            .err()
-            .map(|error| error.to_string()),
+        true => store::subnets::choose(state, network).err().map(|error| error.to_string()),
         false => state.allocations().exhaustion(network),
     };
-    let problem = exhaustion
-        .or_else(|| conflict(state, network))
-        .unwrap_or_default();
+    let problem = exhaustion.or_else(|| conflict(state, network)).unwrap_or_default();
     NetworkView {
         subnets: subnets.collect(),
         in_use: state.check_network_removal(network.id).is_err(),
@@ -129,11 +125,7 @@ pub(super) fn predefined(driver: NetworkDriver) -> NetworkView {
     let network = Network {
         id: NetworkId::from_number(number.unwrap_or(0) as u128),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            name: driver.to_string(),
-            driver,
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { name: driver.to_string(), driver, ..NetworkSpec::default() },
         subnets: vec![],
     };
     NetworkView {
@@ -147,11 +139,7 @@ pub(super) fn predefined(driver: NetworkDriver) -> NetworkView {
 
 impl NetworkDetails {
     pub(super) fn of_predefined(driver: NetworkDriver) -> Self {
-        Self {
-            view: predefined(driver),
-            services: vec![],
-            peers: vec![],
-        }
+        Self { view: predefined(driver), services: vec![], peers: vec![] }
     }
 
     pub(super) fn of(state: &State, network: &Arc<Network>) -> Self {
@@ -189,14 +177,10 @@ impl NetworkDetails {
             tasks: vec![container],
         }));
         for (id, tasks) in tasks {
-            let name = tasks
-                .first()
-                .map_or(String::new(), |task| task.name.clone());
+            let name = tasks.first().map_or(String::new(), |task| task.name.clone());
             services.push(NetworkService {
                 id,
-                name: name
-                    .rsplit_once('.')
-                    .map_or(name.clone(), |(n, _)| n.to_owned()),
+                name: name.rsplit_once('.').map_or(name.clone(), |(n, _)| n.to_owned()),
                 virtual_ips: vec![],
                 ports: vec![],
                 tasks,
@@ -205,11 +189,7 @@ impl NetworkDetails {
         services.sort_by(|a, b| a.name.cmp(&b.name));
         let mut peers: Vec<_> = peers.into_values().collect();
         peers.sort_by(|a, b| a.name.cmp(&b.name).then(a.node.cmp(&b.node)));
-        Self {
-            view: of(state, network),
-            services,
-            peers,
-        }
+        Self { view: of(state, network), services, peers }
     }
 }
 
@@ -227,11 +207,7 @@ fn view_of_service(
             .filter(|vip| vip.network == network.id)
             .map(|vip| vip.address)
             .collect(),
-        ports: if network.spec.ingress {
-            endpoint.ports.clone()
-        } else {
-            vec![]
-        },
+        ports: if network.spec.ingress { endpoint.ports.clone() } else { vec![] },
         tasks,
     }
 }

@@ -17,10 +17,7 @@ pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) {
     lost.retain(|known| images.contains_key(known.digest.as_str()));
     for (digest, holders) in images {
         if holders.contains(node) {
-            lost.push(LostImage {
-                digest: digest.to_owned(),
-                hostname: node.hostname(),
-            });
+            lost.push(LostImage { digest: digest.to_owned(), hostname: node.hostname() });
         }
     }
     lost.drain(..lost.len().saturating_sub(LOST_IMAGES_MAX));
@@ -44,10 +41,8 @@ mod tests {
             for (name, state) in [("n2", NodeState::Down), ("n3", other)] {
                 let mut node = Node::clone(&fixture.api.get_node(name).unwrap().node);
                 node.status.state = state;
-                node.description.as_mut().unwrap().images = vec![NodeImage {
-                    digests: vec![digest.clone()],
-                    ..NodeImage::default()
-                }];
+                node.description.as_mut().unwrap().images =
+                    vec![NodeImage { digests: vec![digest.clone()], ..NodeImage::default() }];
                 fixture.act(Action::Update(node.into())).await;
             }
             let mut web = spec("web");

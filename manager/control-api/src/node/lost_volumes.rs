@@ -15,10 +15,7 @@ impl ControlApi {
     /// The volumes of a removed node that were not given up.
     pub fn lost_volumes(&self, node: NodeId) -> Vec<LostVolume> {
         let state = self.state();
-        let all = state
-            .cluster()
-            .into_iter()
-            .flat_map(|cluster| &cluster.lost_volumes);
+        let all = state.cluster().into_iter().flat_map(|cluster| &cluster.lost_volumes);
         all.filter(|lost| lost.node == node).cloned().collect()
     }
 
@@ -36,26 +33,16 @@ impl ControlApi {
         {
             check_known(key, names, node.missing_volumes())?;
             let mut description = node.description.clone().unwrap_or_default();
-            description
-                .missing_volumes
-                .retain(|name| !names.contains(name));
-            let changed = Node {
-                description: Some(description),
-                ..Node::clone(node)
-            };
-            return self
-                .propose(vec![Action::Update(changed.into())])
-                .await
-                .map(drop);
+            description.missing_volumes.retain(|name| !names.contains(name));
+            let changed = Node { description: Some(description), ..Node::clone(node) };
+            return self.propose(vec![Action::Update(changed.into())]).await.map(drop);
         }
         self.change_cluster(|cluster| {
             let node = removed_node(cluster, key)?.ok_or_else(|| self.has_no_lost_volumes(key))?;
             let of_node = cluster.lost_volumes.iter().filter(|lost| lost.node == node);
             let known: Vec<_> = of_node.map(|lost| lost.name.clone()).collect();
             check_known(key, names, &known)?;
-            cluster
-                .lost_volumes
-                .retain(|lost| lost.node != node || !names.contains(&lost.name));
+            cluster.lost_volumes.retain(|lost| lost.node != node || !names.contains(&lost.name));
             Ok(())
         })
         .await
@@ -99,13 +86,11 @@ fn check_known(key: &str, names: &[String], known: &[String]) -> Result<(), Erro
 /// Records the volumes for which tasks keep waiting after the removal of their node.
 pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) -> Result<(), Error> {
     let names = scheduler::needed_volumes(state, node);
-    cluster
-        .lost_volumes
-        .extend(names.into_iter().map(|name| LostVolume {
-            name,
-            node: node.id,
-            hostname: node.hostname(),
-        }));
+    cluster.lost_volumes.extend(names.into_iter().map(|name| LostVolume {
+        name,
+        node: node.id,
+        hostname: node.hostname(),
+    }));
     if cluster.lost_volumes.len() > LOST_VOLUMES_MAX {
         return Err(Error::Precondition(format!(
             "tasks would wait for more than {LOST_VOLUMES_MAX} volumes of removed nodes: give up those \

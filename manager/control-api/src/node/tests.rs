@@ -14,11 +14,7 @@ async fn set(fixture: &Fixture, number: u64, change: impl Fn(&mut NodeSpec)) -> 
     let node = fixture.api.get_node(id.as_str()).unwrap().node;
     let mut spec = node.spec.clone();
     change(&mut spec);
-    fixture
-        .api
-        .update_node(id, node.meta.version, spec)
-        .await
-        .map(drop)
+    fixture.api.update_node(id, node.meta.version, spec).await.map(drop)
 }
 
 async fn demote(fixture: &Fixture, number: u64) -> Result<(), Error> {
@@ -38,10 +34,7 @@ async fn availability_and_labels_can_change() {
     assert_eq!(node.spec.labels["zone"], "a");
     let unnamed = |spec: &mut NodeSpec| drop(spec.labels.insert(String::new(), "a".into()));
     let error = set(&fixture, 2, unnamed).await.unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "Labels: the label with value \"a\" has no name"
-    );
+    assert_eq!(error.to_string(), "Labels: the label with value \"a\" has no name");
 }
 
 #[tokio::test]
@@ -49,53 +42,32 @@ async fn stale_versions_are_rejected() {
     let fixture = Fixture::new(1, 1).await;
     let node = fixture.api.get_node("n2").unwrap().node;
     fixture.node_state(2, NodeState::Ready).await;
-    let error = fixture
-        .api
-        .update_node(node.id, node.meta.version, node.spec.clone())
-        .await
-        .unwrap_err();
+    let error =
+        fixture.api.update_node(node.id, node.meta.version, node.spec.clone()).await.unwrap_err();
     assert!(matches!(error, Error::Stale { .. }), "{error}");
-    assert!(
-        error
-            .to_string()
-            .starts_with("update out of sequence: node ")
-    );
+    assert!(error.to_string().starts_with("update out of sequence: node "));
 }
 
 #[tokio::test]
 async fn demotions_keep_a_manager_and_a_quorum() {
     let fixture = Fixture::new(1, 1).await;
     let error = demote(&fixture, 1).await.unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        "attempting to demote the last manager of the swarm"
-    );
+    assert_eq!(error.to_string(), "attempting to demote the last manager of the swarm");
 
     let fixture = Fixture::new(3, 0).await;
     demote(&fixture, 3).await.unwrap();
-    assert_eq!(
-        fixture.api.get_node("n3").unwrap().node.spec.role,
-        NodeRole::Worker
-    );
+    assert_eq!(fixture.api.get_node("n3").unwrap().node.spec.role, NodeRole::Worker);
 
     let fixture = Fixture::new(3, 0).await;
     fixture.group.disconnect(2);
     let error = demote(&fixture, 3).await.unwrap_err().to_string();
-    assert!(
-        error.contains("loss of quorum (1 of the 2 other managers"),
-        "{error}"
-    );
-    demote(&fixture, 2)
-        .await
-        .expect("an unreachable manager can be demoted");
+    assert!(error.contains("loss of quorum (1 of the 2 other managers"), "{error}");
+    demote(&fixture, 2).await.expect("an unreachable manager can be demoted");
 
     let fixture = Fixture::new(3, 0).await;
     fixture.node_state(2, NodeState::Down).await;
     let error = demote(&fixture, 3).await.unwrap_err().to_string();
-    assert!(
-        error.contains("loss of quorum"),
-        "a node that is down counts as unreachable: {error}"
-    );
+    assert!(error.contains("loss of quorum"), "a node that is down counts as unreachable: {error}");
 }
 
 #[tokio::test]
@@ -114,11 +86,7 @@ async fn views_show_leader_and_reachability() {
     let fixture = Fixture::new(2, 1).await;
     fixture.group.disconnect(2);
     let list = fixture.api.list_nodes(&[]).unwrap();
-    let status: Vec<_> = list
-        .nodes
-        .iter()
-        .map(|view| (view.leader, view.reachable))
-        .collect();
+    let status: Vec<_> = list.nodes.iter().map(|view| (view.leader, view.reachable)).collect();
     assert_eq!(status, [(true, true), (false, false), (false, false)]);
     assert_eq!(list.self_id, fixture.group.self_id());
 }
@@ -126,35 +94,19 @@ async fn views_show_leader_and_reachability() {
 #[tokio::test]
 async fn removal_without_force_requires_worker_that_is_down() {
     let fixture = Fixture::new(1, 1).await;
-    let error = fixture
-        .api
-        .remove_node("n1", true)
-        .await
-        .unwrap_err()
-        .to_string();
+    let error = fixture.api.remove_node("n1", true).await.unwrap_err().to_string();
     assert!(
         error.ends_with("is a manager and must be demoted to worker before removal"),
         "{error}"
     );
-    let error = fixture
-        .api
-        .remove_node("n2", false)
-        .await
-        .unwrap_err()
-        .to_string();
-    assert!(
-        error.contains("is not down and can't be removed"),
-        "{error}"
-    );
+    let error = fixture.api.remove_node("n2", false).await.unwrap_err().to_string();
+    assert!(error.contains("is not down and can't be removed"), "{error}");
     fixture.node_state(2, NodeState::Down).await;
     let id = fixture.api.remove_node("n2", false).await.unwrap();
     assert_eq!(id, NodeId::from_number(2));
     assert!(fixture.api.get_node("n2").is_err());
     let revoked = fixture.store.state().cluster().unwrap().revoked.clone();
-    assert!(
-        revoked[&id] > Timestamp::now(),
-        "the certificate is revoked until it expires"
-    );
+    assert!(revoked[&id] > Timestamp::now(), "the certificate is revoked until it expires");
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,11 +133,7 @@ async fn members_without_a_node_are_listed_and_removable() {
     let member = &nodes.last().unwrap().node;
     assert_eq!(nodes.len(), 4);
     assert_eq!(member.manager_status.as_ref().unwrap().raft_id, 3);
-    fixture
-        .api
-        .remove_node("raft-member-3", false)
-        .await
-        .unwrap();
+    fixture.api.remove_node("raft-member-3", false).await.unwrap();
     assert_eq!(fixture.api.list_nodes(&[]).unwrap().nodes.len(), 3);
     assert!(fixture.api.get_node("raft-member-3").is_err());
 }
@@ -198,17 +146,12 @@ async fn live_tasks_of_removed_nodes_are_orphaned() {
     let ended = fixture.task(2, &web, 2, 2, TaskState::Failed).await;
     for number in 3..503 {
         let slot = u64::try_from(number).unwrap();
-        fixture
-            .task(number, &web, slot, 2, TaskState::Running)
-            .await;
+        fixture.task(number, &web, slot, 2, TaskState::Running).await;
     }
     fixture.api.remove_node("n2", true).await.unwrap();
     let state = fixture.store.state();
     let states = |task: &&std::sync::Arc<Task>| task.status.state == TaskState::Orphaned;
     assert_eq!(state.tasks().filter(states).count(), 500);
-    assert_eq!(
-        state.task(other_node).unwrap().status.state,
-        TaskState::Running
-    );
+    assert_eq!(state.task(other_node).unwrap().status.state, TaskState::Running);
     assert_eq!(state.task(ended).unwrap().status.state, TaskState::Failed);
 }

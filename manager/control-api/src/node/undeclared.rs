@@ -17,9 +17,7 @@ impl ControlApi {
     /// Returns a node for each of these members.
     pub(super) fn undeclared_members(&self, state: &State) -> Vec<Arc<Node>> {
         let is_declared = |id: u64| {
-            let mut members = state
-                .nodes()
-                .filter_map(|node| node.manager_status.as_ref());
+            let mut members = state.nodes().filter_map(|node| node.manager_status.as_ref());
             members.any(|member| member.raft_id == id)
         };
         let mut members = self.status.managers();
@@ -30,20 +28,11 @@ impl ControlApi {
                 hostname: format!("raft-member-{:x}", member.raft_id),
                 ..NodeDescription::default()
             }),
-            status: NodeStatus {
-                message: MESSAGE.to_owned(),
-                ..NodeStatus::default()
-            },
-            manager_status: Some(ManagerStatus {
-                raft_id: member.raft_id,
-                addr: member.addr,
-            }),
+            status: NodeStatus { message: MESSAGE.to_owned(), ..NodeStatus::default() },
+            manager_status: Some(ManagerStatus { raft_id: member.raft_id, addr: member.addr }),
             ..Node::new(NodeId::from_number(member.raft_id.into()))
         };
-        members
-            .into_iter()
-            .map(|member| Arc::new(node(member)))
-            .collect()
+        members.into_iter().map(|member| Arc::new(node(member))).collect()
     }
 
     /// Returns the member with this ID or name.

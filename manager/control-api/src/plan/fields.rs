@@ -95,11 +95,7 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>)
         (Value::Object(before), Value::Object(after)) => {
             let removed = before.keys().filter(|key| !after.contains_key(*key));
             for key in after.keys().chain(removed) {
-                let inner = if path.is_empty() {
-                    key.clone()
-                } else {
-                    format!("{path}.{key}")
-                };
+                let inner = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
                 let [old, new] = [old, new].map(|it| it.get(key).unwrap_or(&Value::Null));
                 compare(&inner, old, new, changes);
             }
@@ -138,11 +134,7 @@ fn change(path: &str, old: Option<&Value>, new: Option<&Value>) -> FieldChange {
         }
         other => Some(other.to_string()),
     };
-    FieldChange {
-        field: path.to_owned(),
-        old: old.and_then(text),
-        new: new.and_then(text),
-    }
+    FieldChange { field: path.to_owned(), old: old.and_then(text), new: new.and_then(text) }
 }
 
 fn is_duration(path: &str) -> bool {

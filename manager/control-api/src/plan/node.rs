@@ -23,9 +23,7 @@ impl ControlApi {
         background::blocking(move || {
             let (id, mut ids) = (node.id, system.random());
             let mut simulation = Simulation::new(&state, system.now(), &mut ids);
-            let globals = state
-                .services()
-                .filter(|service| service.spec.mode.is_global());
+            let globals = state.services().filter(|service| service.spec.mode.is_global());
             globals.for_each(|service| simulation.include(service));
             let last_proxy = last_proxy(&state, &node);
             let actions = [Action::Update(node.into())];
@@ -54,13 +52,8 @@ impl ControlApi {
 fn last_proxy(state: &State, changed: &Node) -> Option<String> {
     let (route, _) = state.routes().next()?;
     // The node takes on the requested role a moment later.
-    let after = Node {
-        role: changed.spec.role,
-        ..changed.clone()
-    };
-    let mut proxies = state
-        .proxy_nodes()
-        .filter(|node| node.status.state != NodeState::Down);
+    let after = Node { role: changed.spec.role, ..changed.clone() };
+    let mut proxies = state.proxy_nodes().filter(|node| node.status.state != NodeState::Down);
     let is_last = proxies.next()?.id == changed.id && proxies.next().is_none();
     (is_last && !state.has_proxy(&after)).then(|| {
         format!(
@@ -82,19 +75,11 @@ fn outages(before: &State, after: &State, service: &Service, node: NodeId) -> Ve
             ends.then(|| format!("service {name} will stay down: {}", reason())),
         );
     }
-    let was_here = |slot| {
-        before
-            .tasks_in_slot(service.id, slot)
-            .any(|task| task.node_id == Some(node))
-    };
-    let waiting = remaining
-        .values()
-        .filter(|task| !task.holds_resources() && was_here(task.slot));
+    let was_here =
+        |slot| before.tasks_in_slot(service.id, slot).any(|task| task.node_id == Some(node));
+    let waiting = remaining.values().filter(|task| !task.holds_resources() && was_here(task.slot));
     let reasons: BTreeSet<_> = waiting.map(|task| &task.status.err).collect();
-    let running = remaining
-        .values()
-        .filter(|task| task.holds_resources())
-        .count();
+    let running = remaining.values().filter(|task| task.holds_resources()).count();
     let effect = match running {
         0 => "stay down".to_owned(),
         _ => format!("run {running} of {} tasks", remaining.len()),

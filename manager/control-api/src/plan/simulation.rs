@@ -63,10 +63,7 @@ impl<'a> Simulation<'a> {
     /// Plans a service even if no change concerns it.
     pub(super) fn include(&mut self, service: &Arc<Service>) {
         let side = || Some(Object::Service(service.clone()));
-        self.observe(&Change {
-            old: side(),
-            new: side(),
-        });
+        self.observe(&Change { old: side(), new: side() });
     }
 
     /// Runs until nothing changes, and returns the last state.
@@ -105,10 +102,8 @@ impl<'a> Simulation<'a> {
     /// Promotes the trials that the change starts or continues. Returns false if none waits.
     fn pass_steps(&mut self) -> bool {
         let services = self.tried.iter().filter_map(|id| self.state.service(*id));
-        let waiting = services.filter(|it| {
-            it.trial
-                .is_some_and(|trial| trial.state == TrialState::Waiting)
-        });
+        let waiting =
+            services.filter(|it| it.trial.is_some_and(|trial| trial.state == TrialState::Waiting));
         let promoted = waiting.filter_map(|service| service.promoted(false, self.now));
         let actions: Vec<_> = promoted.map(|it| Action::Update(it.into())).collect();
         !actions.is_empty() && self.apply(actions).is_ok()
@@ -143,11 +138,7 @@ impl<'a> Simulation<'a> {
         let tasks = services.flat_map(|id| self.state.tasks_of_service(*id));
         let report = |task: &Arc<Task>| {
             let state = self.next_state(task)?;
-            let status = TaskStatus {
-                state,
-                timestamp: self.now,
-                ..task.status.clone()
-            };
+            let status = TaskStatus { state, timestamp: self.now, ..task.status.clone() };
             let task = task.id;
             Some(Action::TaskStatus { task, status })
         };
@@ -185,10 +176,7 @@ fn with_few_steps(action: Action) -> Action {
     };
     let at_once = replicas.div_ceil(UPDATE_STEPS_MAX);
     let mut service = Service::clone(service);
-    for config in [
-        &mut service.spec.update_config,
-        &mut service.spec.rollback_config,
-    ] {
+    for config in [&mut service.spec.update_config, &mut service.spec.rollback_config] {
         if config.parallelism > 0 {
             config.parallelism = config.parallelism.max(at_once);
         }

@@ -16,19 +16,11 @@ use crate::{ImageOptions, UpdateService};
 async fn cluster() -> (Fixture, Arc<types::Service>) {
     let fixture = Fixture::new(1, 2).await;
     for number in 1..=3 {
-        let mut node = Node::clone(
-            fixture
-                .store
-                .state()
-                .node(NodeId::from_number(number))
-                .unwrap(),
-        );
+        let mut node =
+            Node::clone(fixture.store.state().node(NodeId::from_number(number)).unwrap());
         let description = node.description.as_mut().unwrap();
-        description.resources = Resources {
-            nano_cpus: 4_000_000_000,
-            memory_bytes: 8 << 30,
-            ..Resources::default()
-        };
+        description.resources =
+            Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, ..Resources::default() };
         fixture.act(store::Action::Update(node.into())).await;
     }
     let web = fixture.api.create_service(replicas(3)).await;
@@ -42,10 +34,7 @@ async fn cluster() -> (Fixture, Arc<types::Service>) {
 }
 
 fn replicas(replicas: u64) -> ServiceSpec {
-    ServiceSpec {
-        mode: ServiceMode::Replicated { replicas },
-        ..spec("web")
-    }
+    ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec("web") }
 }
 
 async fn plan(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) -> ChangePlan {
@@ -69,9 +58,7 @@ fn tasks(plan: &ChangePlan) -> Vec<String> {
 fn fields(plan: &ChangePlan) -> Vec<String> {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
     let fields = plan.objects[0].fields.iter();
-    fields
-        .map(|it| format!("{}: {} -> {}", it.field, value(&it.old), value(&it.new)))
-        .collect()
+    fields.map(|it| format!("{}: {} -> {}", it.field, value(&it.old), value(&it.new))).collect()
 }
 
 #[tokio::test]
@@ -111,11 +98,7 @@ async fn updates_list_changed_fields_and_tasks() {
     let same = plan(&fixture, |_| {}).await;
     assert_eq!(same.objects[0].effect, ObjectEffect::Keep);
     assert_eq!((same.kept_tasks, same.tasks.len()), (3, 0));
-    assert_eq!(
-        fixture.store.state().version(),
-        version,
-        "nothing is written"
-    );
+    assert_eq!(fixture.store.state().version(), version, "nothing is written");
 }
 
 #[tokio::test]
@@ -132,11 +115,7 @@ async fn tasks_without_a_node_have_a_reason() {
     let created = fixture.api.plan_creation(api, ImageOptions::default());
     let created = created.await.unwrap();
     assert_eq!(created.objects[0].effect, ObjectEffect::Create);
-    let waiting: Vec<_> = created
-        .tasks
-        .iter()
-        .filter(|it| it.effect == TaskEffect::Wait)
-        .collect();
+    let waiting: Vec<_> = created.tasks.iter().filter(|it| it.effect == TaskEffect::Wait).collect();
     assert_eq!((created.tasks.len(), waiting.len()), (3, 1));
     let reason = &waiting[0].reason;
     assert!(reason.contains("insufficient resources"), "{reason}");
@@ -153,10 +132,7 @@ async fn plans_are_rejected_like_changes() {
     let stale = UpdateService::to(web.id, types::Version::default(), web.spec.clone());
     let stale = fixture.api.plan_update(stale).await.unwrap_err();
     assert!(matches!(stale, crate::Error::Stale { .. }), "{stale}");
-    let removal = store::Action::Remove {
-        id: store::ObjectId::Service(web.id),
-        version: None,
-    };
+    let removal = store::Action::Remove { id: store::ObjectId::Service(web.id), version: None };
     let removed = fixture.api.plan(vec![removal.clone()]).await.unwrap();
     assert_eq!(removed.objects[0].effect, ObjectEffect::Remove);
     assert_eq!(tasks(&removed).len(), 3);

@@ -24,21 +24,11 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
     if spec.mode.is_job() {
         return Some("a job cannot have routes".to_owned());
     }
-    if let Some(network) = spec
-        .task
-        .networks
-        .iter()
-        .find(|it| it.target.is_exclusive())
-    {
-        return Some(format!(
-            "proxies cannot reach tasks on network {}",
-            network.target
-        ));
+    if let Some(network) = spec.task.networks.iter().find(|it| it.target.is_exclusive()) {
+        return Some(format!("proxies cannot reach tasks on network {}", network.target));
     }
-    let (known, stable) = (
-        stored.map(|it| it.spec.routes()).unwrap_or_default(),
-        service.stable_spec().routes(),
-    );
+    let (known, stable) =
+        (stored.map(|it| it.spec.routes()).unwrap_or_default(), service.stable_spec().routes());
     let has_authority = state.cluster().is_some_and(|it| it.acme().is_some());
     spec.routes().iter().find_map(|route| match &route.tls {
         Tls::Auto if !has_authority && !known.contains(route) => Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME")),
@@ -57,18 +47,14 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
 /// The certificate in the secret of a route.
 pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
     // The plan of a first secret has a key of its own.
-    let key = state
-        .cluster()
-        .and_then(|it| StoreKey::try_from(it.content_key.bytes()).ok());
+    let key = state.cluster().and_then(|it| StoreKey::try_from(it.content_key.bytes()).ok());
     let (Tls::Secret(name), Some(key)) = (&route.tls, key) else {
         return Ok(None);
     };
     let chain = state
         .chain(route)
         .ok_or_else(|| format!("secret {name} has a driver, but routes need stored content"))?;
-    let plain = key
-        .open(&chain.context, chain.sealed)
-        .map_err(acme::Error::from);
+    let plain = key.open(&chain.context, chain.sealed).map_err(acme::Error::from);
     plain
         .and_then(|pem| Chain::check(&pem, &route.host))
         .map(Some)
@@ -105,10 +91,7 @@ pub(crate) fn new_content(
             Err(error) => error.to_string(),
         };
         let name = &service.spec.name;
-        let problem = format!(
-            "route {} of service {name} cannot use it: {problem}",
-            route.name()
-        );
+        let problem = format!("route {} of service {name} cannot use it: {problem}", route.name());
         return Err(Invalid::new("Data", problem));
     }
     Ok(())
@@ -125,11 +108,7 @@ pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
 
 pub(crate) fn settings(settings: &RouteSettings) -> Result<(), Invalid> {
     let ports @ [http, https] = settings.proxy.ports();
-    if http == https
-        || ports
-            .iter()
-            .any(|port| *port == 0 || PORTS_DYNAMIC.contains(port))
-    {
+    if http == https || ports.iter().any(|port| *port == 0 || PORTS_DYNAMIC.contains(port)) {
         return Err(Invalid::new(
             "Routes.Proxy",
             format!(
@@ -140,12 +119,7 @@ pub(crate) fn settings(settings: &RouteSettings) -> Result<(), Invalid> {
             ),
         ));
     }
-    if settings
-        .constraints
-        .len()
-        .max(settings.proxy.trusted_proxies.len())
-        > LIST_MAX
-    {
+    if settings.constraints.len().max(settings.proxy.trusted_proxies.len()) > LIST_MAX {
         return Err(Invalid::new(
             "Routes",
             format!("there can be at most {LIST_MAX} constraints and {LIST_MAX} trusted proxies"),

@@ -15,20 +15,15 @@ use crate::{ClusterUpdate, Error, UpdateContent, UpdateService};
 /// A cluster that has not used routes yet.
 async fn upgraded() -> Fixture {
     let fixture = Fixture::new(1, 1).await;
-    let cluster = Cluster {
-        feature_level: 6,
-        ..Cluster::clone(&fixture.api.stored_cluster().unwrap())
-    };
+    let cluster =
+        Cluster { feature_level: 6, ..Cluster::clone(&fixture.api.stored_cluster().unwrap()) };
     fixture.act(Action::Update(cluster.into())).await;
     for node in fixture.store.state().nodes() {
         let mut node = Node::clone(node);
         node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
         fixture.act(Action::Update(node.into())).await;
     }
-    let spec = NetworkSpec {
-        ingress: true,
-        ..NetworkSpec::default()
-    };
+    let spec = NetworkSpec { ingress: true, ..NetworkSpec::default() };
     fixture
         .put(Network {
             id: NetworkId::from_number(1),
@@ -41,19 +36,13 @@ async fn upgraded() -> Fixture {
 }
 
 fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
-    ServiceSpec {
-        labels: [(key.to_owned(), value.to_owned())].into(),
-        ..spec(name)
-    }
+    ServiceSpec { labels: [(key.to_owned(), value.to_owned())].into(), ..spec(name) }
 }
 
 fn publishing(name: &str, published_port: u16) -> ServiceSpec {
     let mut spec = spec(name);
-    spec.endpoint.ports = vec![PublishedPort {
-        published_port,
-        target_port: 80,
-        ..PublishedPort::default()
-    }];
+    spec.endpoint.ports =
+        vec![PublishedPort { published_port, target_port: 80, ..PublishedPort::default() }];
     spec
 }
 
@@ -68,38 +57,19 @@ async fn set_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error
     let proxy = &mut cluster.spec.routes.get_or_insert_default().proxy;
     (proxy.http_port, proxy.https_port) = (http, https);
     let spec = Some((cluster.spec, cluster.meta.version));
-    fixture
-        .api
-        .update_cluster(ClusterUpdate {
-            spec,
-            ..ClusterUpdate::default()
-        })
-        .await
-        .map(drop)
+    fixture.api.update_cluster(ClusterUpdate { spec, ..ClusterUpdate::default() }).await.map(drop)
 }
 
 #[tokio::test]
 async fn conflicting_routes_are_refused_with_their_owner() {
     let Fixture { api, .. } = upgraded().await;
-    let web = api
-        .create_service(labeled("web", ROUTE, "a.test,tls=off"))
-        .await
-        .unwrap()
-        .service;
-    let job = ServiceSpec {
-        mode: ServiceMode::GlobalJob {},
-        ..labeled("x", ROUTE, "b.test,tls=off")
-    };
+    let web = api.create_service(labeled("web", ROUTE, "a.test,tls=off")).await.unwrap().service;
+    let job =
+        ServiceSpec { mode: ServiceMode::GlobalJob {}, ..labeled("x", ROUTE, "b.test,tls=off") };
     for (spec, problem) in [
-        (
-            labeled("x", ROUTE, "A.test./,tls=off"),
-            "belongs to service web",
-        ),
+        (labeled("x", ROUTE, "A.test./,tls=off"), "belongs to service web"),
         (labeled("x", ROUTE, "b.test"), "--acme letsencrypt"),
-        (
-            labeled("x", ROUTE, "b.test,tls=secret:no"),
-            "secret no not found",
-        ),
+        (labeled("x", ROUTE, "b.test,tls=secret:no"), "secret no not found"),
         (labeled("x", ROUTE, "b.test,prot=1"), "the options are"),
         (job, "a job cannot"),
         (publishing("x", 443), "route a.test of service web"),
@@ -115,12 +85,9 @@ async fn conflicting_routes_are_refused_with_their_owner() {
         .await
         .unwrap()
         .service;
-    api.create_service(labeled("next", ROUTE, "a.test,tls=off"))
-        .await
-        .unwrap();
+    api.create_service(labeled("next", ROUTE, "a.test,tls=off")).await.unwrap();
     refused(
-        api.update_service(UpdateService::rollback(web.id, web.meta.version))
-            .await,
+        api.update_service(UpdateService::rollback(web.id, web.meta.version)).await,
         "belongs to service next",
     );
 }
@@ -133,12 +100,9 @@ async fn routes_use_other_ports_beside_traefik() {
     refused(api.create_service(web.clone()).await, "service traefik");
     set_ports(&fixture, 81, 444).await.unwrap();
     api.create_service(web).await.unwrap();
-    for (port, problem) in [
-        (80, "service traefik"),
-        (2377, "managers"),
-        (444, "must differ"),
-        (30000, "30000 to"),
-    ] {
+    for (port, problem) in
+        [(80, "service traefik"), (2377, "managers"), (444, "must differ"), (30000, "30000 to")]
+    {
         refused(set_ports(&fixture, port, 444).await, problem);
     }
     // The update of an earlier client.
@@ -148,22 +112,14 @@ async fn routes_use_other_ports_beside_traefik() {
         spec: Some((cluster.spec, cluster.meta.version)),
         ..ClusterUpdate::default()
     };
-    assert_eq!(
-        api.update_cluster(update).await.unwrap().spec.routes,
-        settings
-    );
+    assert_eq!(api.update_cluster(update).await.unwrap().spec.routes, settings);
 }
 
 #[tokio::test]
 async fn label_from_an_earlier_manager_is_applied_as_it_was() {
     let fixture = upgraded().await;
     for (id, name) in [(1, "a"), (2, "b")] {
-        fixture
-            .put(Service::new(
-                ServiceId::from_number(id),
-                labeled(name, ROUTE, "a.test"),
-            ))
-            .await;
+        fixture.put(Service::new(ServiceId::from_number(id), labeled(name, ROUTE, "a.test"))).await;
     }
     assert_eq!(fixture.api.list_routes(false).await.routes, []);
 }
@@ -176,29 +132,16 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
         let pem = new.cert.pem() + &new.signing_key.serialize_pem();
         api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok()
     };
-    let spec = SecretSpec {
-        name: "Cert".to_owned(),
-        ..SecretSpec::default()
-    };
-    let secret = api
-        .create_secret(spec.clone(), content("a.test"))
-        .await
-        .unwrap();
+    let spec = SecretSpec { name: "Cert".to_owned(), ..SecretSpec::default() };
+    let secret = api.create_secret(spec.clone(), content("a.test")).await.unwrap();
     refused(
-        api.create_service(labeled("web", ROUTE, "b.test,tls=secret:Cert"))
-            .await,
+        api.create_service(labeled("web", ROUTE, "b.test,tls=secret:Cert")).await,
         "not for b.test",
     );
-    let created = api
-        .create_service(labeled("web", ROUTE, "a.test,tls=secret:Cert"))
-        .await
-        .unwrap();
+    let created =
+        api.create_service(labeled("web", ROUTE, "a.test,tls=secret:Cert")).await.unwrap();
     assert!(created.warnings.concat().contains("plaintext"));
-    refused(
-        api.create_service(labeled("api", ROUTE, "a.test/api,tls=off"))
-            .await,
-        "must agree",
-    );
+    refused(api.create_service(labeled("api", ROUTE, "a.test/api,tls=off")).await, "must agree");
     refused(api.remove_secret("Cert").await, "service: web");
     let update = |host| UpdateContent {
         id: secret.id,
@@ -207,27 +150,17 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
         data: content(host),
         services: None,
     };
-    refused(
-        api.update_secret(update("b.test")).await,
-        "route a.test of service web",
-    );
+    refused(api.update_secret(update("b.test")).await, "route a.test of service web");
     let mut expired = rcgen::CertificateParams::new(["a.test".to_owned()]).unwrap();
     expired.not_after = rcgen::date_time_ymd(1976, 1, 1);
     let key = rcgen::KeyPair::generate().unwrap();
     let pem = expired.self_signed(&key).unwrap().pem() + &key.serialize_pem();
     let data = api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok();
     refused(
-        api.update_secret(UpdateContent {
-            data,
-            ..update("a.test")
-        })
-        .await,
+        api.update_secret(UpdateContent { data, ..update("a.test") }).await,
         "the present one is still valid",
     );
-    assert_eq!(
-        api.update_secret(update("a.test")).await.unwrap().services,
-        []
-    );
+    assert_eq!(api.update_secret(update("a.test")).await.unwrap().services, []);
     let list = api.list_routes(true).await;
     assert!(list.routes[0].not_after.is_set() && list.routes[0].dns_problem.contains("no address"));
     assert_eq!(list.proxies.len(), 1);

@@ -107,10 +107,7 @@ mod tests {
             restart: name.ends_with('!'),
             ..Dependency::default()
         };
-        ServiceSpec {
-            depends_on: on.iter().map(dependency).collect(),
-            ..spec(name)
-        }
+        ServiceSpec { depends_on: on.iter().map(dependency).collect(), ..spec(name) }
     }
 
     async fn update(fixture: &Fixture, to: ServiceSpec) -> Result<(), Error> {
@@ -136,9 +133,7 @@ mod tests {
             let error = api.create_service(spec).await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-        let error = update(&fixture, depending("db", &["web"]))
-            .await
-            .unwrap_err();
+        let error = update(&fixture, depending("db", &["web"])).await.unwrap_err();
         let error = error.to_string();
         assert!(error.contains("db → web → api → db"), "{error}");
 
@@ -151,25 +146,15 @@ mod tests {
     async fn updates_restart_dependent_services_that_request_it() {
         let fixture = Fixture::new(1, 0).await;
         let api = &fixture.api;
-        for (name, on) in [
-            ("db", &[][..]),
-            ("api", &["db!"]),
-            ("web", &["api!"]),
-            ("other", &["db"]),
-        ] {
+        for (name, on) in
+            [("db", &[][..]), ("api", &["db!"]), ("web", &["api!"]), ("other", &["db"])]
+        {
             api.create_service(depending(name, on)).await.unwrap();
         }
         let mut db = spec("db");
         db.labels.insert("a".into(), "b".into());
         update(&fixture, db.clone()).await.unwrap();
-        let forced = |name: &str| {
-            api.get_service(name)
-                .unwrap()
-                .service
-                .spec
-                .task
-                .force_update
-        };
+        let forced = |name: &str| api.get_service(name).unwrap().service.spec.task.force_update;
         let all = || ["db", "api", "web", "other"].map(forced);
         assert_eq!(all(), [0; 4], "no task changes");
         Arc::make_mut(&mut db.task).container.env = vec!["A=1".into()];

@@ -14,9 +14,7 @@ impl ControlApi {
         let state = self.state();
         let service = key::service(&state, key)?;
         let earlier = state.history(ObjectId::Service(service.id)).iter();
-        let specs = earlier
-            .map(Earlier::spec)
-            .chain([Some(service.spec.clone())]);
+        let specs = earlier.map(Earlier::spec).chain([Some(service.spec.clone())]);
         let mut views: Vec<DeploymentView> = vec![];
         let mut before = None;
         for (entry, spec) in history::of_service(&state, service).iter().zip(specs) {
@@ -71,20 +69,13 @@ fn changes(
         plan.warnings.push(warning.to_owned());
     }
     // Each spec has the scale with which its deployment ended.
-    let old = old.map(|old| ServiceSpec {
-        mode: new.mode,
-        ..old
-    });
+    let old = old.map(|old| ServiceSpec { mode: new.mode, ..old });
     let object = |spec: ServiceSpec| Object::from(Service::new(ServiceId::MIN, spec));
     let name = new.name.clone();
     plan.objects.push(ObjectPlan {
         kind: "service".to_owned(),
         name,
-        effect: if number == 1 {
-            ObjectEffect::Create
-        } else {
-            ObjectEffect::Update
-        },
+        effect: if number == 1 { ObjectEffect::Create } else { ObjectEffect::Update },
         fields: fields::changes(old.map(object).as_ref(), &object(new), state),
     });
     plan

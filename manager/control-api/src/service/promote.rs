@@ -34,21 +34,14 @@ impl ControlApi {
             })
         };
         let state = self.state();
-        let services: Vec<_> = of_stack(&state, name)
-            .filter(is_selected)
-            .cloned()
-            .collect();
+        let services: Vec<_> = of_stack(&state, name).filter(is_selected).cloned().collect();
         if services.is_empty() {
             return Err(Error::Precondition(match of_stack(&state, name).next() {
                 Some(_) => format!("no service of stack {name} waits for a promotion"),
                 None => format!("nothing found in stack: {name}"),
             }));
         }
-        if self
-            .stack_history(name)?
-            .last()
-            .is_some_and(|it| it.outcome == Outcome::Failed)
-        {
+        if self.stack_history(name)?.last().is_some_and(|it| it.outcome == Outcome::Failed) {
             return Err(Error::Precondition(format!(
                 "the deployment of stack {name} has failed: see `swarmctl stack ps {name}`, then roll it back, or \
                  promote single services with `swarmctl service promote`"
@@ -77,10 +70,7 @@ impl ControlApi {
     fn promotion(&self, state: &State, read: &Service, skips_all: bool) -> Result<Action, Error> {
         let service = key::service(state, read.id.as_str())?;
         let refused = |reason: &str| {
-            Error::Precondition(format!(
-                "cannot promote service {}: {reason}",
-                read.spec.name
-            ))
+            Error::Precondition(format!("cannot promote service {}: {reason}", read.spec.name))
         };
         // A retry must not promote a later step, another spec, or candidates that have failed meanwhile.
         if service.trial != read.trial {
@@ -100,10 +90,7 @@ impl ControlApi {
 
 /// The services of a stack.
 pub(crate) fn of_stack<'s>(state: &'s State, name: &str) -> impl Iterator<Item = &'s Arc<Service>> {
-    state.services().filter(move |it| {
-        it.spec
-            .labels
-            .get(STACK_LABEL)
-            .is_some_and(|stack| stack == name)
-    })
+    state
+        .services()
+        .filter(move |it| it.spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name))
 }

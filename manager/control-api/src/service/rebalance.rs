@@ -89,18 +89,14 @@ fn plan(
     }
     let hostname = |id: Option<NodeId>| Some(state.node(id?)?.hostname());
     let moves = scheduler::expected_moves(state, &services);
-    plan.moves
-        .extend(moves.iter().map(|(task, to)| PlannedMove {
-            service: task.service_name.clone(),
-            slot: task.slot,
-            from: hostname(task.node_id).unwrap_or_default(),
-            to: hostname(Some(*to)).unwrap_or_default(),
-        }));
+    plan.moves.extend(moves.iter().map(|(task, to)| PlannedMove {
+        service: task.service_name.clone(),
+        slot: task.slot,
+        from: hostname(task.node_id).unwrap_or_default(),
+        to: hostname(Some(*to)).unwrap_or_default(),
+    }));
     plan.moves.sort();
-    Ok((
-        plan,
-        moves.iter().map(|(task, _)| task.service_id).collect(),
-    ))
+    Ok((plan, moves.iter().map(|(task, _)| task.service_id).collect()))
 }
 
 /// The reason why a service only moves if the user names it.
@@ -108,8 +104,6 @@ fn needs_name(service: &Service, now: Timestamp) -> Option<String> {
     if service.spec.update_config.order == UpdateOrder::StopFirst {
         return Some("stop-first; name it to move it with an interruption".to_owned());
     }
-    let Rebalancing {
-        error, rests_until, ..
-    } = &service.rebalancing;
+    let Rebalancing { error, rests_until, .. } = &service.rebalancing;
     (now < *rests_until).then(|| format!("{error}; name it to try again"))
 }

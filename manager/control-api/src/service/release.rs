@@ -28,9 +28,9 @@ pub(crate) fn check(
             _ if needs_route(key, spec) && !spec.has_routes() => {
                 Some("it needs a route (--route), because only proxies see requests".to_owned())
             }
-            UPDATE_STEPS if !spec.update_steps().is_empty() => mode(spec)
-                .or_else(|| steps(service))
-                .or_else(|| returns_visitors(stored?, service)),
+            UPDATE_STEPS if !spec.update_steps().is_empty() => {
+                mode(spec).or_else(|| steps(service)).or_else(|| returns_visitors(stored?, service))
+            }
             AUTOSCALE if spec.autoscale().is_some() => mode(spec).or_else(|| autoscale(spec)),
             REBALANCE if spec.rebalances() => mode(spec).or_else(|| rebalance(spec)),
             _ if is_known => None,
@@ -85,12 +85,7 @@ fn steps(service: &Service) -> Option<String> {
     }
     service.open_trial()?;
     let mut networks = service.stable_spec().task.networks.iter();
-    if networks.any(|old| {
-        spec.task
-            .networks
-            .iter()
-            .all(|new| new.target != old.target)
-    }) {
+    if networks.any(|old| spec.task.networks.iter().all(|new| new.target != old.target)) {
         return Some(
             "the stable tasks need all their networks: remove a network in an update without steps"
                 .to_owned(),
@@ -98,9 +93,7 @@ fn steps(service: &Service) -> Option<String> {
     }
     let stable = &service.stable_spec().endpoint.ports;
     let target = |port: &PublishedPort| (port.target_port, port.protocol, port.mode);
-    let new = ports
-        .iter()
-        .find(|port| !stable.iter().any(|it| target(it) == target(port)))?;
+    let new = ports.iter().find(|port| !stable.iter().any(|it| target(it) == target(port)))?;
     Some(format!(
         "the stable tasks do not have the target port {}: publish it in an update of its own, or remove the steps",
         new.target_port
@@ -132,9 +125,7 @@ fn autoscale(spec: &ServiceSpec) -> Option<String> {
         ));
     }
     let volume = &scheduler::named_volumes(&spec.task).next()?.source;
-    Some(format!(
-        "volume {volume} is local, so tasks on other nodes would not have its data"
-    ))
+    Some(format!("volume {volume} is local, so tasks on other nodes would not have its data"))
 }
 
 fn rebalance(spec: &ServiceSpec) -> Option<String> {
@@ -147,14 +138,9 @@ fn rebalance(spec: &ServiceSpec) -> Option<String> {
 
 /// Nodes of earlier versions ignore shares and routes, and report no load.
 pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
-    let mut nodes = state
-        .nodes()
-        .filter(|it| it.status.state != NodeState::Down && it.description.is_some());
-    let features = if level == ROUTE_LEVEL {
-        "routes"
-    } else {
-        "update steps and autoscaling"
-    };
+    let mut nodes =
+        state.nodes().filter(|it| it.status.state != NodeState::Down && it.description.is_some());
+    let features = if level == ROUTE_LEVEL { "routes" } else { "update steps and autoscaling" };
     match nodes.find(|node| !supports(node, level)) {
         None => Ok(()),
         Some(node) => Err(Error::Precondition(format!(

@@ -22,30 +22,19 @@ fn with_image(spec: &ServiceSpec, image: &str) -> ServiceSpec {
 }
 
 fn with_replicas(spec: &ServiceSpec, replicas: u64) -> ServiceSpec {
-    ServiceSpec {
-        mode: ServiceMode::Replicated { replicas },
-        ..spec.clone()
-    }
+    ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec.clone() }
 }
 
 async fn update(fixture: &Fixture, to: ServiceSpec) -> Result<Arc<Service>, Error> {
     let stored = fixture.api.get_service(&to.name).unwrap().service;
     let update = UpdateService::to(stored.id, stored.meta.version, to);
-    fixture
-        .api
-        .update_service(update)
-        .await
-        .map(|changed| changed.service)
+    fixture.api.update_service(update).await.map(|changed| changed.service)
 }
 
 async fn rollback(fixture: &Fixture, name: &str) -> Result<Arc<Service>, Error> {
     let stored = fixture.api.get_service(name).unwrap().service;
     let update = UpdateService::rollback(stored.id, stored.meta.version);
-    fixture
-        .api
-        .update_service(update)
-        .await
-        .map(|changed| changed.service)
+    fixture.api.update_service(update).await.map(|changed| changed.service)
 }
 
 #[tokio::test]
@@ -72,36 +61,22 @@ async fn missing_names_are_generated() {
 #[tokio::test]
 async fn invalid_specs_fail_and_unusual_ones_warn() {
     let fixture = Fixture::new(1, 0).await;
-    let error = fixture
-        .api
-        .create_service(with_image(&spec("web"), "Web!"))
-        .await
-        .unwrap_err();
+    let error = fixture.api.create_service(with_image(&spec("web"), "Web!")).await.unwrap_err();
     assert!(matches!(error, Error::Invalid(_)), "{error}");
     assert!(fixture.api.list_services(&[]).unwrap().is_empty());
     let mut odd = spec("web");
     Arc::make_mut(&mut odd.task).placement.constraints = vec!["node.color==red".into()];
     let created = fixture.api.create_service(odd).await.unwrap();
-    assert!(
-        created.warnings[0].contains("node.color==red"),
-        "{:?}",
-        created.warnings
-    );
+    assert!(created.warnings[0].contains("node.color==red"), "{:?}", created.warnings);
 }
 
 #[tokio::test]
 async fn name_and_mode_cannot_change() {
     let fixture = Fixture::new(1, 0).await;
     let web = fixture.service("web").await;
-    let renamed = ServiceSpec {
-        name: "api".into(),
-        ..web.spec.clone()
-    };
+    let renamed = ServiceSpec { name: "api".into(), ..web.spec.clone() };
     let renamed = UpdateService::to(web.id, web.meta.version, renamed);
-    let global = ServiceSpec {
-        mode: ServiceMode::Global {},
-        ..web.spec.clone()
-    };
+    let global = ServiceSpec { mode: ServiceMode::Global {}, ..web.spec.clone() };
     let global = UpdateService::to(web.id, web.meta.version, global);
     for (change, words) in [
         (renamed, "renaming services is not supported"),
@@ -120,10 +95,7 @@ async fn stale_versions_are_rejected() {
     update(&fixture, with_replicas(&web.spec, 2)).await.unwrap();
     let late = UpdateService::to(web.id, web.meta.version, with_replicas(&web.spec, 3));
     let error = fixture.api.update_service(late).await.unwrap_err();
-    assert!(
-        matches!(&error, Error::Stale { object } if object == "service web"),
-        "{error}"
-    );
+    assert!(matches!(&error, Error::Stale { object } if object == "service web"), "{error}");
 }
 
 #[tokio::test]
@@ -142,9 +114,7 @@ async fn rollback_reverts_only_last_update() {
             spec.labels.insert("owner".into(), "ops".into());
         }),
         ("update settings", |spec| spec.update_config.parallelism = 7),
-        ("scale", |spec| {
-            spec.mode = ServiceMode::Replicated { replicas: 4 }
-        }),
+        ("scale", |spec| spec.mode = ServiceMode::Replicated { replicas: 4 }),
         ("image", |spec| *spec = with_image(spec, "web:3")),
     ];
     let fixture = Fixture::new(1, 0).await;
@@ -182,10 +152,8 @@ async fn rollback_reverts_only_last_update() {
 async fn update_resumes_paused_update() {
     let fixture = Fixture::new(1, 0).await;
     let mut web = Service::clone(&*fixture.service("web").await);
-    web.update_status = Some(UpdateStatus {
-        state: UpdateState::Paused,
-        ..UpdateStatus::default()
-    });
+    web.update_status =
+        Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() });
     fixture.act(Action::Update(web.clone().into())).await;
     let web = update(&fixture, web.spec.clone()).await.unwrap();
     assert_eq!(web.update_status, None);
@@ -194,12 +162,7 @@ async fn update_resumes_paused_update() {
 #[tokio::test]
 async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
     let fixture = Fixture::new(1, 2).await;
-    let web = fixture
-        .api
-        .create_service(with_replicas(&spec("web"), 3))
-        .await
-        .unwrap()
-        .service;
+    let web = fixture.api.create_service(with_replicas(&spec("web"), 3)).await.unwrap().service;
     let task = fixture.task(1, &web, 1, 2, TaskState::Running).await;
     fixture.task(2, &web, 2, 3, TaskState::Running).await;
     fixture.task(3, &web, 3, 3, TaskState::Starting).await;
@@ -246,39 +209,21 @@ async fn watch_reports_changes_until_service_is_removed() {
     let web = update(&fixture, labeled).await.unwrap();
     assert!(next(&mut watch).await.tasks[0].current);
 
-    let web = update(&fixture, with_image(&web.spec, "web:2"))
-        .await
-        .unwrap();
+    let web = update(&fixture, with_image(&web.spec, "web:2")).await.unwrap();
     assert!(!next(&mut watch).await.tasks[0].current);
 
-    fixture
-        .act(Action::TaskDesired {
-            task: old,
-            desired: TaskState::Shutdown,
-        })
-        .await;
+    fixture.act(Action::TaskDesired { task: old, desired: TaskState::Shutdown }).await;
     let view = next(&mut watch).await;
-    assert_eq!(
-        view.tasks[0].id, old,
-        "a slot without a live task shows its newest"
-    );
+    assert_eq!(view.tasks[0].id, old, "a slot without a live task shows its newest");
     let new = fixture.task(3, &web, 1, 2, TaskState::Starting).await;
     let view = next(&mut watch).await;
-    assert_eq!(
-        view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(),
-        [new]
-    );
+    assert_eq!(view.tasks.iter().map(|task| task.id).collect::<Vec<_>>(), [new]);
 
     fixture.api.remove_service("web").await.unwrap();
     assert!(next(&mut watch).await.service.is_none());
     assert!(watch.next().await.is_none());
     assert!(fixture.api.remove_service("web").await.is_err());
-    fixture
-        .act(Action::Remove {
-            id: ObjectId::Task(new),
-            version: None,
-        })
-        .await;
+    fixture.act(Action::Remove { id: ObjectId::Task(new), version: None }).await;
 }
 
 #[tokio::test]
@@ -286,19 +231,13 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
     let fixture = Fixture::new(1, 1).await;
     let web = fixture.service("web").await;
     let status = |task, state, err: &str| {
-        let status = TaskStatus {
-            state,
-            err: err.to_owned(),
-            ..TaskStatus::default()
-        };
+        let status = TaskStatus { state, err: err.to_owned(), ..TaskStatus::default() };
         fixture.act(Action::TaskStatus { task, status })
     };
     let old = fixture.task(1, &web, 1, 2, TaskState::Preparing).await;
     status(old, TaskState::Rejected, "No such image: web:1").await;
     let desired = TaskState::Shutdown;
-    fixture
-        .act(Action::TaskDesired { task: old, desired })
-        .await;
+    fixture.act(Action::TaskDesired { task: old, desired }).await;
     let new = fixture.task(2, &web, 1, 2, TaskState::Preparing).await;
     let mut watch = fixture.api.watch_service("web").unwrap();
     let shown = |view: ServiceProgress| {
@@ -321,10 +260,7 @@ async fn watch_reports_last_failed_task_and_its_replacement() {
 #[tokio::test]
 async fn global_task_on_paused_node_counts_as_updated() {
     let fixture = Fixture::new(1, 1).await;
-    let agent = ServiceSpec {
-        mode: ServiceMode::Global {},
-        ..spec("agent")
-    };
+    let agent = ServiceSpec { mode: ServiceMode::Global {}, ..spec("agent") };
     let agent = fixture.api.create_service(agent).await.unwrap().service;
     fixture.task(1, &agent, 0, 2, TaskState::Running).await;
     let mut changed = agent.spec.clone();
@@ -348,10 +284,7 @@ async fn log_keys_select_services_before_tasks() {
     let web = fixture.service("web").await;
     fixture.task(1, &web, 1, 2, TaskState::Running).await;
     let keys = ["web".to_owned(), "web.1".to_owned()];
-    let options = LogOptions {
-        tail: Some(3),
-        ..LogOptions::default()
-    };
+    let options = LogOptions { tail: Some(3), ..LogOptions::default() };
     let mut batches = fixture.api.logs(&keys, options).await.unwrap();
     let batch = batches.next().await.unwrap().unwrap();
     assert_eq!(batch.incomplete, ["1 services, 1 tasks, tail Some(3)"]);
@@ -361,29 +294,16 @@ async fn log_keys_select_services_before_tasks() {
         async move { api.logs(&keys, options).await.err().unwrap().to_string() }
     };
     let mut silent = spec("silent");
-    Arc::make_mut(&mut silent.task).log_driver = Some(types::LogDriver {
-        name: "none".to_owned(),
-        ..types::LogDriver::default()
-    });
+    Arc::make_mut(&mut silent.task).log_driver =
+        Some(types::LogDriver { name: "none".to_owned(), ..types::LogDriver::default() });
     let created = fixture.api.create_service(silent).await;
     created.unwrap();
     let unreadable = error(&["silent".to_owned()], LogOptions::default()).await;
-    assert_eq!(
-        unreadable,
-        "the log driver none of silent does not support reading"
-    );
+    assert_eq!(unreadable, "the log driver none of silent does not support reading");
     let missing = error(&["nope".to_owned()], LogOptions::default()).await;
     assert_eq!(missing, "service or task nope not found");
-    let neither = LogOptions {
-        stdout: false,
-        stderr: false,
-        ..LogOptions::default()
-    };
-    assert!(
-        error(&keys, neither)
-            .await
-            .contains("choose at least one stream")
-    );
+    let neither = LogOptions { stdout: false, stderr: false, ..LogOptions::default() };
+    assert!(error(&keys, neither).await.contains("choose at least one stream"));
 }
 
 #[tokio::test]
@@ -391,10 +311,8 @@ async fn default_log_driver_without_logs_fails_with_one_message() {
     let fixture = Fixture::new(1, 2).await;
     let web = fixture.service("web").await;
     let describe = async |node: u64| {
-        let description = NodeDescription {
-            has_unreadable_logs: true,
-            ..NodeDescription::default()
-        };
+        let description =
+            NodeDescription { has_unreadable_logs: true, ..NodeDescription::default() };
         fixture
             .act(Action::NodeStatus {
                 node: NodeId::from_number(node.into()),
@@ -433,10 +351,7 @@ async fn tasks_are_listed_by_service_and_node() {
     fixture.task(3, &api, 1, 3, TaskState::Running).await;
     let count = |services: &[&str], nodes: &[&str]| {
         let owned = |keys: &[&str]| keys.iter().map(ToString::to_string).collect::<Vec<_>>();
-        fixture
-            .api
-            .list_tasks(&owned(services), &owned(nodes), &[])
-            .map(|tasks| tasks.len())
+        fixture.api.list_tasks(&owned(services), &owned(nodes), &[]).map(|tasks| tasks.len())
     };
     assert_eq!(count(&[], &[]), Ok(3));
     assert_eq!(count(&["web"], &[]), Ok(2));
@@ -450,16 +365,8 @@ async fn tasks_are_listed_by_service_and_node() {
 async fn token_rotation_keeps_other_token_and_root() {
     let fixture = Fixture::new(2, 0).await;
     let before = fixture.api.cluster().unwrap();
-    assert_eq!(
-        before.managers,
-        ["10.0.0.1:2377", "10.0.0.2:2377"],
-        "the leader comes first"
-    );
-    let token = fixture
-        .api
-        .rotate_join_token(types::NodeRole::Worker)
-        .await
-        .unwrap();
+    assert_eq!(before.managers, ["10.0.0.1:2377", "10.0.0.2:2377"], "the leader comes first");
+    let token = fixture.api.rotate_join_token(types::NodeRole::Worker).await.unwrap();
     let after = fixture.api.cluster().unwrap();
     assert_eq!(after.worker_token, token);
     assert_ne!(after.worker_token, before.worker_token);

@@ -36,23 +36,13 @@ impl UpdateService {
     /// Creates an update to `spec`.
     #[must_use]
     pub fn to(id: ServiceId, version: Version, spec: ServiceSpec) -> Self {
-        Self {
-            id,
-            version,
-            to: UpdateTo::Spec(Box::new(spec)),
-            image: ImageOptions::default(),
-        }
+        Self { id, version, to: UpdateTo::Spec(Box::new(spec)), image: ImageOptions::default() }
     }
 
     /// Creates a rollback to the previous spec.
     #[must_use]
     pub fn rollback(id: ServiceId, version: Version) -> Self {
-        Self {
-            id,
-            version,
-            to: UpdateTo::Previous,
-            image: ImageOptions::default(),
-        }
+        Self { id, version, to: UpdateTo::Previous, image: ImageOptions::default() }
     }
 }
 
@@ -69,19 +59,14 @@ impl ControlApi {
             changed.registry_auth = credentials;
         }
         self.propose(self.update_actions(changed)).await?;
-        Ok(ServiceChanged {
-            service: self.stored_service(update.id)?,
-            warnings,
-        })
+        Ok(ServiceChanged { service: self.stored_service(update.id)?, warnings })
     }
 
     /// The update of a service, and of those that restart with it.
     pub(crate) fn update_actions(&self, changed: Service) -> Vec<Action> {
         let state = self.state();
         // During a trial, the others already wait for their restart.
-        let stored = state
-            .service(changed.id)
-            .filter(|it| it.open_trial().is_none());
+        let stored = state.service(changed.id).filter(|it| it.open_trial().is_none());
         let restarts = stored.is_some_and(|it| !it.spec.task.is_same_work(&changed.spec.task));
         let mut services = vec![];
         if restarts {
@@ -89,9 +74,7 @@ impl ControlApi {
         }
         services.push(changed);
         let services = services.into_iter();
-        services
-            .map(|it| Action::Update(Object::from(it)))
-            .collect()
+        services.map(|it| Action::Update(Object::from(it))).collect()
     }
 
     /// Validates an update. Returns the changed service, and warnings.
@@ -102,9 +85,7 @@ impl ControlApi {
         let state = self.state();
         let stored = key::service(&state, update.id.as_str())?;
         if stored.meta.version != update.version {
-            return Err(Error::Stale {
-                object: format!("service {}", stored.spec.name),
-            });
+            return Err(Error::Stale { object: format!("service {}", stored.spec.name) });
         }
         let spec = match &update.to {
             UpdateTo::Spec(spec) => spec,
@@ -170,9 +151,7 @@ impl ControlApi {
         let mut changed =
             with_running_version(state, stored, &spec, self.system.now()).with_spec(spec);
         release::check(state, Some(stored), &changed)?;
-        state
-            .check_route_conflicts(changed.id, &changed.spec)
-            .map_err(Error::from_check)?;
+        state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
         // A change of a secret does not repeat a job, but one by a user does.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
@@ -212,10 +191,7 @@ fn with_running_version(
     let mut service = stored.clone();
     let ends_first_tasks = stored.fallback().is_none() && new.mode.replicas() == Some(0);
     if (stored.spec.needs_other_tasks(new) || ends_first_tasks) && proof.is_some_and(has_run) {
-        service.rollout = Some(Rollout {
-            working: Working::Spec,
-            ..rollout
-        });
+        service.rollout = Some(Rollout { working: Working::Spec, ..rollout });
     }
     service
 }
@@ -226,10 +202,7 @@ fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String>
 
     match (present.mode, earlier.mode) {
         (Replicated { replicas: from }, Replicated { replicas: to }) if from != to => {
-            Some(format!(
-                "the rollback also scales service {} from {from} to {to}",
-                present.name
-            ))
+            Some(format!("the rollback also scales service {} from {from} to {to}", present.name))
         }
         _ => None,
     }

@@ -99,10 +99,9 @@ impl ServiceWatch {
     fn is_relevant(&self, event: &Event) -> bool {
         match event {
             Event::Resync => true,
-            Event::Commit(commit) => commit
-                .changes
-                .iter()
-                .any(|change| self.affects_service(change)),
+            Event::Commit(commit) => {
+                commit.changes.iter().any(|change| self.affects_service(change))
+            }
         }
     }
 
@@ -140,10 +139,7 @@ impl ServiceWatch {
 
 fn progress(state: &State, id: ServiceId) -> ServiceProgress {
     let Some(service) = state.service(id) else {
-        return ServiceProgress {
-            service: None,
-            tasks: vec![],
-        };
+        return ServiceProgress { service: None, tasks: vec![] };
     };
     let tasks = shown_tasks(state, service);
     ServiceProgress {

@@ -20,9 +20,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, inputs: &Inputs) -> Result<(), Error> 
         draft.remove_services(&inputs.names);
     }
     for spec in &inputs.networks {
-        draft.attempt(Kind::Network, &spec.name, |draft| {
-            deploy_network(draft, spec)
-        });
+        draft.attempt(Kind::Network, &spec.name, |draft| deploy_network(draft, spec));
     }
     for (spec, plain) in &inputs.secrets {
         draft.content::<SecretId>(spec, plain.as_ref(), &inputs.vault);
@@ -50,10 +48,7 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     let labels = std::mem::replace(&mut spec.labels, stored.spec.labels.clone());
     let old = Object::from(stored.clone());
     if spec != stored.spec {
-        let new = Object::from(Network {
-            spec,
-            ..Network::clone(&stored)
-        });
+        let new = Object::from(Network { spec, ..Network::clone(&stored) });
         let fields = fields::changes(Some(&old), &new, &draft.state).into_iter();
         let fields = fields.map(|it| {
             let [old, new] = [it.old, it.new].map(|it| it.unwrap_or_else(|| "not set".to_owned()));
@@ -82,9 +77,7 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
         |service| &service.spec,
         |draft, service| deploy_service(draft, inputs, service),
     );
-    let names = failed
-        .iter()
-        .map(|(it, _)| (Kind::Service, it.spec.name.clone()));
+    let names = failed.iter().map(|(it, _)| (Kind::Service, it.spec.name.clone()));
     let others = draft.problems.iter().map(|it| (it.kind, it.name.clone()));
     let invalid: BTreeSet<_> = names.chain(others).collect();
     for (service, error) in failed {
@@ -114,10 +107,7 @@ fn deploy_service(
     input.image.apply(task, stored.as_ref().map(|it| &it.spec));
     draft.select_versions(&mut task.container);
     draft.changes.warnings.extend(validate::warnings(&spec));
-    draft
-        .changes
-        .warnings
-        .extend(crate::route::check::warning(&draft.state, &spec));
+    draft.changes.warnings.extend(crate::route::check::warning(&draft.state, &spec));
     let Some(stored) = stored else {
         let mut service = draft.api.new_service(&draft.state, spec)?;
         if let Some(json) = &input.credentials {
@@ -127,19 +117,12 @@ fn deploy_service(
         return draft.create(service.into());
     };
     draft.check_member(&stored.spec.labels)?;
-    let base = if restarts {
-        stored.restarted()
-    } else {
-        Service::clone(&stored)
-    };
+    let base = if restarts { stored.restarted() } else { Service::clone(&stored) };
     Arc::make_mut(&mut spec.task).force_update = base.spec.task.force_update;
     let mut changed = draft.api.with_new_spec(&draft.state, &base, spec)?;
     if restarts && changed.spec == base.spec {
         // The restart alone resumes nothing, but repeats a job.
-        changed = Service {
-            job_status: stored.updated_job(&base.spec, draft.now),
-            ..base
-        };
+        changed = Service { job_status: stored.updated_job(&base.spec, draft.now), ..base };
     }
     if let Some(json) = &input.credentials
         && !has_credentials(inputs, &stored, json)?
@@ -171,10 +154,7 @@ fn has_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<b
         return Ok(false);
     }
     let context = Service::registry_context(service.id);
-    let known = inputs
-        .vault
-        .key()?
-        .open(&context, service.registry_auth.bytes());
+    let known = inputs.vault.key()?.open(&context, service.registry_auth.bytes());
     Ok(known.map_err(Error::Seal)? == *json)
 }
 

@@ -22,9 +22,7 @@ pub(super) type Names = BTreeMap<(Kind, String), usize>;
 /// Numbers names in this order.
 pub(super) fn numbered<'n>(names: impl Iterator<Item = (Kind, &'n String)>) -> Names {
     let names = names.enumerate();
-    names
-        .map(|(index, (kind, name))| ((kind, name.to_lowercase()), index))
-        .collect()
+    names.map(|(index, (kind, name))| ((kind, name.to_lowercase()), index)).collect()
 }
 
 /// The effects on the objects of a stack.
@@ -50,11 +48,7 @@ impl Changes {
         let mut warnings = self.warnings;
         // A service that is planned twice repeats its warnings.
         warnings.dedup();
-        let plan = ChangePlan {
-            objects,
-            warnings,
-            ..ChangePlan::default()
-        };
+        let plan = ChangePlan { objects, warnings, ..ChangePlan::default() };
         (plan, ids)
     }
 }
@@ -156,10 +150,7 @@ impl<'a> Draft<'a> {
 
     fn act(&mut self, action: Action) -> Result<(), Error> {
         let index = self.state.version().index + 1;
-        let transaction = Transaction {
-            now: self.now,
-            actions: vec![action],
-        };
+        let transaction = Transaction { now: self.now, actions: vec![action] };
         let applied = self.state.apply(Version { index }, &transaction);
         applied.map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
         self.actions.extend(transaction.actions);
@@ -211,10 +202,7 @@ impl<'a> Draft<'a> {
         let stored = failed
             .iter()
             .filter_map(|(service, _)| self.state.service_by_name(&spec_of(service).name));
-        let routed: Vec<_> = stored
-            .filter(|service| service.spec.has_routes())
-            .cloned()
-            .collect();
+        let routed: Vec<_> = stored.filter(|service| service.spec.has_routes()).cloned().collect();
         if routed.len() < 2 {
             return failed;
         }
@@ -236,10 +224,7 @@ impl<'a> Draft<'a> {
     fn raise_level(&mut self, feature_level: u32) -> Result<(), Error> {
         if self.api.check_level(feature_level)? {
             let cluster = self.before.cluster().ok_or(Error::NotReady)?;
-            let cluster = Cluster {
-                feature_level,
-                ..Cluster::clone(cluster)
-            };
+            let cluster = Cluster { feature_level, ..Cluster::clone(cluster) };
             self.actions.insert(0, Action::Update(cluster.into()));
         }
         Ok(())
@@ -355,13 +340,8 @@ impl<'a> Draft<'a> {
         if self.actions.is_empty() && leaving == known && self.keeps_previous {
             return Ok((self.changes, vec![]));
         }
-        self.api
-            .record_deployments(&self.before, &mut self.actions, self.now);
-        let (deployment, previous) = if self.keeps_previous {
-            self.record()
-        } else {
-            (None, None)
-        };
+        self.api.record_deployments(&self.before, &mut self.actions, self.now);
+        let (deployment, previous) = if self.keeps_previous { self.record() } else { (None, None) };
         let is_needed = deployment.is_some() || previous.is_some() || !leaving.is_empty();
         match stored {
             Some(stored) if !is_needed => {
@@ -394,10 +374,7 @@ impl<'a> Draft<'a> {
 pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
     let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|it| it == stack);
     match kind {
-        Kind::Service => of_stack(state, stack)
-            .cloned()
-            .map(Object::Service)
-            .collect(),
+        Kind::Service => of_stack(state, stack).cloned().map(Object::Service).collect(),
         Kind::Network => {
             let members = state.networks().filter(|it| is_member(&it.spec.labels));
             members.cloned().map(Object::Network).collect()

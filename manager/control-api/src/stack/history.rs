@@ -22,9 +22,7 @@ impl ControlApi {
     pub fn stack_history(&self, name: &str) -> Result<Vec<DeploymentView>, Error> {
         let state = self.state();
         if !has_members(&state, name) {
-            return Err(Error::Precondition(format!(
-                "nothing found in stack: {name}"
-            )));
+            return Err(Error::Precondition(format!("nothing found in stack: {name}")));
         }
         let stack = state.stack_by_name(name);
         let earlier = stack.map_or(&[][..], |stack| state.history(ObjectId::Stack(stack.id)));
@@ -117,9 +115,7 @@ fn present(state: &State, next: &State, name: &str) -> Entry {
         };
         let entry = entries.into_iter().rfind(|entry| {
             entry.deployment.number <= service.present_deployment().number
-                && recorded
-                    .as_ref()
-                    .is_none_or(|own| entry.deployment.created_at <= own.created_at)
+                && recorded.as_ref().is_none_or(|own| entry.deployment.created_at <= own.created_at)
         })?;
         Some((entry.outcome, entry.is_rejected))
     });
@@ -138,8 +134,6 @@ fn has_members(state: &State, name: &str) -> bool {
     let stack = state.stack_by_name(name);
     let leaving = stack.map_or(&[][..], |stack| &stack.leaving);
     let kinds = [Kind::Service, Kind::Secret, Kind::Config, Kind::Network];
-    let mut all = kinds
-        .into_iter()
-        .flat_map(|kind| members(state, name, kind));
+    let mut all = kinds.into_iter().flat_map(|kind| members(state, name, kind));
     all.any(|member| !matches!(member.id(), ObjectId::Network(id) if leaving.contains(&id)))
 }

@@ -44,9 +44,7 @@ impl ImageChoice {
         let same = stored.filter(|it| it.task.container.image == from.container.image);
         let from = same.map_or(from, |stored| &stored.task);
         task.container.image.clone_from(&from.container.image);
-        task.placement
-            .platforms
-            .clone_from(&from.placement.platforms);
+        task.placement.platforms.clone_from(&from.placement.platforms);
     }
 }
 
@@ -97,11 +95,7 @@ impl ControlApi {
         }
         warnings.sort_unstable();
         warnings.dedup();
-        Images {
-            choices,
-            warnings,
-            problems,
-        }
+        Images { choices, warnings, problems }
     }
 
     async fn resolve_one(
@@ -111,10 +105,7 @@ impl ControlApi {
     ) -> Result<(Arc<TaskSpec>, Option<String>), Error> {
         let mut task = TaskSpec::default();
         task.container.image = spec.task.container.image.clone();
-        let mut only_image = ServiceSpec {
-            task: Arc::new(task),
-            ..ServiceSpec::default()
-        };
+        let mut only_image = ServiceSpec { task: Arc::new(task), ..ServiceSpec::default() };
         let options = ImageOptions {
             no_resolve: request.images == ResolveImages::Never,
             credentials: request.credentials_for(spec).cloned(),

@@ -57,11 +57,7 @@ impl Inputs {
         let mut inputs = vec![];
         for (spec, image) in services.into_iter().zip(images.choices) {
             let credentials = api.credentials_to_store(&request, &spec)?;
-            inputs.push(ServiceInput {
-                spec,
-                image,
-                credentials,
-            });
+            inputs.push(ServiceInput { spec, image, credentials });
         }
         let open = |secret: StackContent| {
             let sealed = secret.data.as_ref();
@@ -110,9 +106,7 @@ impl ControlApi {
     ) -> Result<Option<Plain>, Error> {
         let sealed = request.credentials_for(spec);
         let sealed = sealed.filter(|_| request.store_credentials);
-        sealed
-            .map(|sealed| self.open_sent(CREDENTIALS_CONTEXT, sealed))
-            .transpose()
+        sealed.map(|sealed| self.open_sent(CREDENTIALS_CONTEXT, sealed)).transpose()
     }
 }
 
@@ -152,20 +146,12 @@ fn names(request: &DeployStack) -> Result<Names, Error> {
 }
 
 pub(super) fn problem_of(kind: Kind, name: &str, field: String, problem: String) -> ObjectProblem {
-    ObjectProblem {
-        kind,
-        name: name.to_owned(),
-        field,
-        value: String::new(),
-        problem,
-    }
+    ObjectProblem { kind, name: name.to_owned(), field, value: String::new(), problem }
 }
 
 /// Moves each service behind those on which it depends. Otherwise, the order stays the same.
 fn in_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
-    let specs = services
-        .iter()
-        .map(|it| (it.spec.name.clone(), it.spec.depends_on.clone()));
+    let specs = services.iter().map(|it| (it.spec.name.clone(), it.spec.depends_on.clone()));
     let dependencies: BTreeMap<_, _> = specs.collect();
     let mut problems = vec![];
     for name in dependencies.keys() {

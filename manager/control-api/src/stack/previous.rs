@@ -30,10 +30,7 @@ impl Draft<'_> {
 
     /// Whether the changes only resume updates, replace credentials or complete interrupted removals.
     fn only_resumes(&self, stored: &Stack) -> bool {
-        let planned = stored
-            .previous
-            .as_ref()
-            .map_or(&[][..], |objects| &objects.removed);
+        let planned = stored.previous.as_ref().map_or(&[][..], |objects| &objects.removed);
         let resumes = |action: &Action| match action {
             Action::Update(Object::Service(new)) => {
                 let old = self.before.service(new.id);
@@ -76,9 +73,7 @@ impl Draft<'_> {
                     }
                     _ => continue,
                 }
-                objects
-                    .removed
-                    .extend(is_removed.then(|| id.text().to_owned()));
+                objects.removed.extend(is_removed.then(|| id.text().to_owned()));
             }
         }
         objects
@@ -90,10 +85,7 @@ impl Draft<'_> {
         let own = self.stored().and_then(|stack| stack.deployment.as_ref());
         let is_later =
             own.is_some_and(|own| own.created_at < service.present_deployment().created_at);
-        service
-            .fallback()
-            .filter(|_| is_later)
-            .unwrap_or(&service.spec)
+        service.fallback().filter(|_| is_later).unwrap_or(&service.spec)
     }
 
     /// Whether a transaction can store the data of the secrets and configs that this change removes.
@@ -108,9 +100,7 @@ impl Draft<'_> {
             leaving: self.leaving.clone(),
             deployment: Some(deployment.clone()),
         };
-        secrets
-            .chain(configs)
-            .all(|version| version.data.is_empty())
+        secrets.chain(configs).all(|version| version.data.is_empty())
             || fits(&[Action::Create(record().into())])
     }
 }

@@ -33,26 +33,15 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
     draft.restores = target.origin;
     draft.changes.warnings.extend(target.warning);
     let previous = &target.objects;
-    let networks = previous
-        .networks
-        .iter()
-        .map(|it| (Kind::Network, &it.spec.name));
-    let secrets = previous
-        .secrets
-        .iter()
-        .map(|it| (Kind::Secret, &it.spec.name));
-    let configs = previous
-        .configs
-        .iter()
-        .map(|it| (Kind::Config, &it.spec.name));
+    let networks = previous.networks.iter().map(|it| (Kind::Network, &it.spec.name));
+    let secrets = previous.secrets.iter().map(|it| (Kind::Secret, &it.spec.name));
+    let configs = previous.configs.iter().map(|it| (Kind::Config, &it.spec.name));
     let services = previous.services.iter().map(|it| (Kind::Service, &it.name));
     let names = networks.chain(secrets).chain(configs).chain(services);
     let names = numbered(names);
     draft.remove_services(&names);
     for network in &previous.networks {
-        draft.attempt(Kind::Network, &network.spec.name, |draft| {
-            restore_network(draft, network)
-        });
+        draft.attempt(Kind::Network, &network.spec.name, |draft| restore_network(draft, network));
     }
     for secret in &previous.secrets {
         restore_content(draft, secret);
@@ -62,11 +51,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
     }
     let restore = |draft: &mut Draft<'_>, spec: &ServiceSpec| {
         let mut credentials = previous.credentials.iter();
-        restore_service(
-            draft,
-            spec,
-            credentials.find(|kept| kept.service_name == spec.name),
-        )
+        restore_service(draft, spec, credentials.find(|kept| kept.service_name == spec.name))
     };
     for (spec, error) in draft.attempt_all(&previous.services, |spec| spec, restore) {
         draft.attempt(Kind::Service, &spec.name, |_| Err(error));
@@ -114,10 +99,7 @@ fn restore_content<Id: ContentKind>(draft: &mut Draft<'_>, previous: &Content<Id
             return Ok(());
         }
         let spec = previous.spec.clone();
-        let changed = Content {
-            spec,
-            ..stored.without_data()
-        };
+        let changed = Content { spec, ..stored.without_data() };
         draft.update(Id::object(Arc::new(changed)))
     });
 }
@@ -165,9 +147,6 @@ fn registry(spec: &ServiceSpec) -> Option<String> {
 fn reseal(state: &State, kept: &ServiceCredentials, id: ServiceId) -> Result<SecretBytes, Error> {
     let cluster = state.cluster().ok_or(Error::NotReady)?;
     let key = StoreKey::try_from(cluster.content_key.bytes()).map_err(Error::Seal)?;
-    let json = key.open(
-        &Service::registry_context(kept.service_id),
-        kept.sealed.bytes(),
-    );
+    let json = key.open(&Service::registry_context(kept.service_id), kept.sealed.bytes());
     seal_credentials(&key, id, json.map_err(Error::Seal)?)
 }

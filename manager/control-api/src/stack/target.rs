@@ -42,12 +42,8 @@ pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Optio
         })?,
     };
     let number = earlier.deployment.number;
-    let mut objects = earlier
-        .objects()
-        .ok_or_else(|| history::too_large(earlier))?;
-    let later = entries
-        .iter()
-        .filter(|other| other.deployment.number > number);
+    let mut objects = earlier.objects().ok_or_else(|| history::too_large(earlier))?;
+    let later = entries.iter().filter(|other| other.deployment.number > number);
     for later in later.filter_map(Earlier::objects) {
         add_removed_data(&mut objects.secrets, &later.secrets);
         add_removed_data(&mut objects.configs, &later.configs);
@@ -64,21 +60,14 @@ pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Optio
 
 /// The objects before a deployment that a manager without histories has applied.
 fn unrecorded(stack: &Stack) -> Option<Target> {
-    Some(Target {
-        objects: stack.previous.clone()?,
-        origin: None,
-        warning: None,
-    })
+    Some(Target { objects: stack.previous.clone()?, origin: None, warning: None })
 }
 
 /// If none has worked for certain, one without a result is the best choice: the one that a rollback has just
 /// replaced, or one before the present settings.
 fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
-    let others = || {
-        entries
-            .iter()
-            .filter(|earlier| earlier.deployment.origin() != present.origin())
-    };
+    let others =
+        || entries.iter().filter(|earlier| earlier.deployment.origin() != present.origin());
     let is_possible = |earlier: &&Earlier| {
         let is_last = earlier.deployment.number + 1 == present.number;
         is_last && present.rejects && present.restores.is_some()

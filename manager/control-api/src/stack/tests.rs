@@ -35,10 +35,7 @@ fn file(name: &str) -> ReferenceTarget {
 /// A database with a secret, and a web server with a config that depends on it.
 fn shop(fixture: &Fixture, secret: &str, config: &str) -> StackSpec {
     let content = |name: &str, data: Vec<u8>| StackContent {
-        spec: SecretSpec {
-            name: name.into(),
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { name: name.into(), ..SecretSpec::default() },
         data: Some(SecretBytes::new(data)),
     };
     let plain = Plain::new(secret.as_bytes().to_vec());
@@ -66,16 +63,10 @@ fn shop(fixture: &Fixture, secret: &str, config: &str) -> StackSpec {
         version: 0,
         target: file("site"),
     }];
-    web.depends_on = vec![Dependency {
-        service: "shop_db".into(),
-        ..Dependency::default()
-    }];
+    web.depends_on = vec![Dependency { service: "shop_db".into(), ..Dependency::default() }];
     StackSpec {
         name: "shop".into(),
-        networks: vec![NetworkSpec {
-            name: "shop_back".into(),
-            ..NetworkSpec::default()
-        }],
+        networks: vec![NetworkSpec { name: "shop_back".into(), ..NetworkSpec::default() }],
         secrets: vec![content("shop_key", sealed)],
         configs: vec![content("shop_site", config.as_bytes().to_vec())],
         // The order does not matter.
@@ -88,11 +79,8 @@ fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
 }
 
 fn publish(spec: &mut ServiceSpec, port: u16) {
-    spec.endpoint.ports = vec![PublishedPort {
-        target_port: 80,
-        published_port: port,
-        ..PublishedPort::default()
-    }];
+    spec.endpoint.ports =
+        vec![PublishedPort { target_port: 80, published_port: port, ..PublishedPort::default() }];
 }
 
 /// Deploys a stack and returns one word per object.
@@ -101,11 +89,7 @@ async fn deploy(fixture: &Fixture, spec: StackSpec) -> Vec<String> {
 }
 
 async fn try_deploy(fixture: &Fixture, spec: StackSpec, prune: bool) -> Result<ChangePlan, Error> {
-    let request = DeployStack {
-        spec,
-        prune,
-        ..DeployStack::default()
-    };
+    let request = DeployStack { spec, prune, ..DeployStack::default() };
     fixture.api.deploy_stack(request).await
 }
 
@@ -117,9 +101,7 @@ fn shown(changed: ChangePlan) -> Vec<String> {
         ObjectEffect::Remove => "-",
     };
     let objects = changed.objects.into_iter();
-    objects
-        .map(|it| format!("{}{}", sign(it.effect), it.name))
-        .collect()
+    objects.map(|it| format!("{}{}", sign(it.effect), it.name)).collect()
 }
 
 async fn problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
@@ -136,32 +118,16 @@ async fn problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
 #[tokio::test]
 async fn equal_files_change_nothing_and_new_content_only_its_service() {
     let fixture = Fixture::new(1, 0).await;
-    let created = [
-        "+shop_back",
-        "+shop_key",
-        "+shop_site",
-        "+shop_web",
-        "+shop_db",
-    ];
+    let created = ["+shop_back", "+shop_key", "+shop_site", "+shop_web", "+shop_db"];
     assert_eq!(deploy(&fixture, shop(&fixture, "a", "1")).await, created);
     let version = fixture.store.state().version();
     let unchanged = created.map(|it| it.replace('+', "="));
     assert_eq!(deploy(&fixture, shop(&fixture, "a", "1")).await, unchanged);
-    assert_eq!(
-        fixture.store.state().version(),
-        version,
-        "nothing is written"
-    );
+    assert_eq!(fixture.store.state().version(), version, "nothing is written");
 
     assert_eq!(
         deploy(&fixture, shop(&fixture, "b", "1")).await,
-        [
-            "=shop_back",
-            "~shop_key",
-            "=shop_site",
-            "=shop_web",
-            "~shop_db"
-        ]
+        ["=shop_back", "~shop_key", "=shop_site", "=shop_web", "~shop_db"]
     );
     let state = fixture.store.state();
     let db = state.service_by_name("shop_db").unwrap();
@@ -169,16 +135,7 @@ async fn equal_files_change_nothing_and_new_content_only_its_service() {
     assert_eq!(db.spec.labels[STACK_LABEL], "shop");
     // The earlier content still exists.
     let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
-    assert_eq!(
-        again,
-        [
-            "=shop_back",
-            "=shop_key",
-            "=shop_site",
-            "=shop_web",
-            "~shop_db"
-        ]
-    );
+    assert_eq!(again, ["=shop_back", "=shop_key", "=shop_site", "=shop_web", "~shop_db"]);
 }
 
 #[tokio::test]
@@ -188,11 +145,7 @@ async fn dry_run_lists_fields_and_writes_nothing() {
     let version = fixture.store.state().version();
     let mut spec = shop(&fixture, "a", "1");
     container(&mut spec.services[0]).env = vec!["A=1".into()];
-    let request = DeployStack {
-        spec,
-        dry_run: true,
-        ..DeployStack::default()
-    };
+    let request = DeployStack { spec, dry_run: true, ..DeployStack::default() };
     let planned = fixture.api.deploy_stack(request).await.unwrap();
     let field = FieldChange {
         field: "TaskTemplate.ContainerSpec.Env".into(),
@@ -208,21 +161,15 @@ async fn all_problems_are_listed_with_their_fields() {
     let fixture = Fixture::new(1, 0).await;
     let mut other = spec("other");
     publish(&mut other, 8080);
-    let ingress = NetworkSpec {
-        name: "ingress".into(),
-        ingress: true,
-        ..NetworkSpec::default()
-    };
+    let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     fixture.api.create_service(other).await.unwrap();
     let mut spec = shop(&fixture, "a", "1");
     publish(&mut spec.services[0], 8080);
     container(&mut spec.services[1]).secrets[0].secret_name = "missing".into();
     let problems = problems(&fixture, spec).await;
-    let fields: Vec<_> = problems
-        .iter()
-        .map(|it| (it.kind, &*it.name, &*it.field, &*it.value))
-        .collect();
+    let fields: Vec<_> =
+        problems.iter().map(|it| (it.kind, &*it.name, &*it.field, &*it.value)).collect();
     assert_eq!(
         fields,
         [
@@ -235,21 +182,14 @@ async fn all_problems_are_listed_with_their_fields() {
     publish(&mut spec.services[0], 8080);
     spec.configs[0].spec.name = "-".into();
     let problems = self::problems(&fixture, spec).await;
-    let texts: Vec<_> = problems
-        .iter()
-        .map(|it| format!("{}: {}", it.name, it.problem))
-        .collect();
+    let texts: Vec<_> = problems.iter().map(|it| format!("{}: {}", it.name, it.problem)).collect();
     assert!(texts.iter().any(|it| it.starts_with("-: ")), "{texts:?}");
 }
 
 #[tokio::test]
 async fn occupied_port_names_the_port() {
     let fixture = Fixture::new(1, 0).await;
-    let ingress = NetworkSpec {
-        name: "ingress".into(),
-        ingress: true,
-        ..NetworkSpec::default()
-    };
+    let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     let mut other = spec("other");
     publish(&mut other, 8080);
@@ -259,11 +199,7 @@ async fn occupied_port_names_the_port() {
     let problems = problems(&fixture, stack).await;
     let db = problems.iter().find(|it| it.name == "shop_db").unwrap();
     assert_eq!((&*db.field, &*db.value), ("EndpointSpec.Ports[0]", "8080"));
-    assert!(
-        db.problem.contains("in use by service other"),
-        "{}",
-        db.problem
-    );
+    assert!(db.problem.contains("in use by service other"), "{}", db.problem);
 
     // Within a stack, a port can move to another service.
     let mut first = shop(&fixture, "a", "1");
@@ -275,11 +211,7 @@ async fn occupied_port_names_the_port() {
     assert_eq!(moved[3..], ["~shop_web", "~shop_db"]);
     // And back, in both directions.
     for _ in 0..2 {
-        fixture
-            .api
-            .roll_back_stack("shop", None, false)
-            .await
-            .unwrap();
+        fixture.api.roll_back_stack("shop", None, false).await.unwrap();
     }
 }
 
@@ -290,19 +222,13 @@ async fn changed_network_and_foreign_objects_are_refused() {
     let mut spec = shop(&fixture, "a", "1");
     spec.networks[0].internal = true;
     let problem = &problems(&fixture, spec).await[0].problem;
-    assert!(
-        problem.contains("Internal is false, and true in the files"),
-        "{problem}"
-    );
+    assert!(problem.contains("Internal is false, and true in the files"), "{problem}");
 
     fixture.service("shop_cache").await;
     let mut spec = shop(&fixture, "a", "1");
     spec.services.push(crate::testing::spec("shop_cache"));
     let problem = &problems(&fixture, spec).await[0].problem;
-    assert!(
-        problem.contains("does not belong to stack shop"),
-        "{problem}"
-    );
+    assert!(problem.contains("does not belong to stack shop"), "{problem}");
 }
 
 #[tokio::test]
@@ -313,11 +239,8 @@ async fn removal_leaves_networks_until_tasks_end() {
     let db = state.service_by_name("shop_db").unwrap();
     let network = state.network_by_name("shop_back").unwrap().id;
     let task = fixture.task(9, db, 1, 1, TaskState::Running).await;
-    let attachment = types::network::NetworkAttachment {
-        network,
-        addresses: vec![],
-        aliases: vec![],
-    };
+    let attachment =
+        types::network::NetworkAttachment { network, addresses: vec![], aliases: vec![] };
     let mut attached = types::Task::clone(fixture.store.state().task(task).unwrap());
     attached.attachments = vec![attachment];
     fixture.act(Action::Update(attached.into())).await;
@@ -342,10 +265,7 @@ async fn large_stacks_are_written_in_parts_or_refused() {
     let fixture = Fixture::new(1, 0).await;
     let mut spec = shop(&fixture, "a", "1");
     let config = |index: usize| StackContent {
-        spec: SecretSpec {
-            name: format!("shop_c{index}"),
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { name: format!("shop_c{index}"), ..SecretSpec::default() },
         data: Some(SecretBytes::new(vec![7; 900_000])),
     };
     spec.configs.extend((0..3).map(config));

@@ -40,10 +40,7 @@ impl Transactions {
         actions: Vec<Action>,
         recording: Recording,
     ) -> Result<Self, Error> {
-        let mut parts = Self {
-            main: actions,
-            ..Self::default()
-        };
+        let mut parts = Self { main: actions, ..Self::default() };
         if !fits(&parts.main) {
             (parts.first, parts.main) = parts.main.into_iter().partition(starts_nothing);
         }
@@ -52,16 +49,12 @@ impl Transactions {
             let mut changed = parts.main.iter().filter_map(changed_service);
             let takes_routes = changed.any(|service| service.spec.has_routes());
             let can_follow = |action: &Action| match action {
-                Action::Remove {
-                    id: ObjectId::Service(id),
-                    ..
-                } => !state.service(*id).is_some_and(|service| {
-                    holds_any(service, &ports) || takes_routes && service.spec.has_routes()
-                }),
-                Action::Remove {
-                    id: ObjectId::Stack(_),
-                    ..
+                Action::Remove { id: ObjectId::Service(id), .. } => {
+                    !state.service(*id).is_some_and(|service| {
+                        holds_any(service, &ports) || takes_routes && service.spec.has_routes()
+                    })
                 }
+                Action::Remove { id: ObjectId::Stack(_), .. }
                 | Action::Create(Object::Stack(_))
                 | Action::Update(Object::Stack(_)) => recording == Recording::Last,
                 action => matches!(action, Action::Remove { .. }),
@@ -127,19 +120,11 @@ fn changed_service(action: &Action) -> Option<&Service> {
 fn published_ports(actions: &[Action]) -> BTreeSet<u16> {
     let services = actions.iter().filter_map(changed_service);
     let ports = services.flat_map(|service| &service.spec.endpoint.ports);
-    ports
-        .map(|port| port.published_port)
-        .filter(|port| *port != 0)
-        .collect()
+    ports.map(|port| port.published_port).filter(|port| *port != 0).collect()
 }
 
 fn holds_any(service: &Service, ports: &BTreeSet<u16>) -> bool {
-    let mut held = service
-        .spec
-        .endpoint
-        .ports
-        .iter()
-        .chain(&service.endpoint.ports);
+    let mut held = service.spec.endpoint.ports.iter().chain(&service.endpoint.ports);
     held.any(|port| ports.contains(&port.published_port))
 }
 
@@ -157,11 +142,7 @@ pub(super) fn fits(actions: &[Action]) -> bool {
 }
 
 fn bytes(actions: &[Action]) -> usize {
-    encode_transaction(&Transaction {
-        now: Timestamp::default(),
-        actions: actions.to_vec(),
-    })
-    .len()
+    encode_transaction(&Transaction { now: Timestamp::default(), actions: actions.to_vec() }).len()
 }
 
 /// Divides actions into transactions, in the same order.

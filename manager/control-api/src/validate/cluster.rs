@@ -22,9 +22,7 @@ const TRUSTED_KEYS_MAX: usize = 100;
 pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
     labels("Labels", &spec.labels)?;
     cluster_network(&spec.network)?;
-    spec.routes
-        .iter()
-        .try_for_each(crate::route::check::settings)?;
+    spec.routes.iter().try_for_each(crate::route::check::settings)?;
     if spec.node_cert_expiry < cert_expiry_min {
         let min = if cert_expiry_min == identity::NODE_VALIDITY_MIN {
             "1h".to_owned()
@@ -70,24 +68,15 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
 
 fn trusted_keys(keys: &[TrustedKey]) -> Checked {
     if keys.len() > TRUSTED_KEYS_MAX {
-        let problem = format!(
-            "{} keys are too many: the limit is {TRUSTED_KEYS_MAX}",
-            keys.len()
-        );
+        let problem = format!("{} keys are too many: the limit is {TRUSTED_KEYS_MAX}", keys.len());
         return Err(Invalid::new("TrustedKeys", problem));
     }
     for (index, key) in keys.iter().enumerate() {
         if let Err(error) = key.scope.value() {
-            return Err(Invalid::new(
-                format!("TrustedKeys[{index}].Scope"),
-                error.to_string(),
-            ));
+            return Err(Invalid::new(format!("TrustedKeys[{index}].Scope"), error.to_string()));
         }
         if let Err(error) = key.public_key.parse::<PublicKey>() {
-            return Err(Invalid::new(
-                format!("TrustedKeys[{index}].PublicKey"),
-                error.to_string(),
-            ));
+            return Err(Invalid::new(format!("TrustedKeys[{index}].PublicKey"), error.to_string()));
         }
     }
     Ok(())

@@ -27,14 +27,8 @@ pub fn container_spec(spec: &ContainerSpec) -> Checked {
     groups(&spec.groups)?;
     valid("ContainerSpec.StopSignal", spec.stop_signal.optional())?;
     mounts("ContainerSpec.Mounts", &spec.mounts)?;
-    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |it| {
-        it.value()
-    })?;
-    each(
-        "ContainerSpec.CapabilityDrop",
-        &spec.capability_drop,
-        |it| it.value(),
-    )?;
+    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |it| it.value())?;
+    each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |it| it.value())?;
     ulimits(&spec.ulimits)?;
     spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
     dns(&spec.dns)?;

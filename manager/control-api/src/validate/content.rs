@@ -20,14 +20,10 @@ pub fn secret(spec: &SecretSpec, size: Option<usize>) -> Checked {
     labels("Labels", &spec.labels)?;
     match (&spec.driver, size) {
         (None, size) => data_size(size.unwrap_or_default(), SECRET_BYTES_MAX),
-        (Some(_), Some(_)) => Err(Invalid::new(
-            "Data",
-            "must be empty for a secret with a driver",
-        )),
-        (Some(driver), None) if driver.name.is_empty() => Err(Invalid::new(
-            "Driver.Name",
-            "a secret's driver must have a name",
-        )),
+        (Some(_), Some(_)) => Err(Invalid::new("Data", "must be empty for a secret with a driver")),
+        (Some(driver), None) if driver.name.is_empty() => {
+            Err(Invalid::new("Driver.Name", "a secret's driver must have a name"))
+        }
         (Some(driver), None) => labels("Driver.Options", &driver.options),
     }
 }
@@ -103,11 +99,7 @@ pub fn references(container: &ContainerSpec) -> Checked {
 }
 
 fn title(kind: &str) -> &'static str {
-    if kind == "secret" {
-        "Secrets"
-    } else {
-        "Configs"
-    }
+    if kind == "secret" { "Secrets" } else { "Configs" }
 }
 
 fn env_name(field: &str, name: &str) -> Checked {
@@ -158,10 +150,7 @@ fn file_target(field: &str, file: &FileTarget) -> Checked {
     if file.mode > MODE_MAX {
         return Err(Invalid::new(
             format!("{field}.File.Mode"),
-            format!(
-                "{:#o} is not a valid file mode: the maximum is {MODE_MAX:#o}",
-                file.mode
-            ),
+            format!("{:#o} is not a valid file mode: the maximum is {MODE_MAX:#o}", file.mode),
         ));
     }
     Ok(())
@@ -224,17 +213,11 @@ mod tests {
 
     #[test]
     fn sizes() {
-        let spec = SecretSpec {
-            name: "db".into(),
-            ..SecretSpec::default()
-        };
+        let spec = SecretSpec { name: "db".into(), ..SecretSpec::default() };
         for (size, valid) in [(0, false), (1, true), (511_999, true), (512_000, false)] {
             assert_eq!(secret(&spec, Some(size)).is_ok(), valid, "{size}");
         }
-        let spec = ConfigSpec {
-            name: "db".into(),
-            ..ConfigSpec::default()
-        };
+        let spec = ConfigSpec { name: "db".into(), ..ConfigSpec::default() };
         for (size, valid) in [(0, false), (1_023_999, true), (1_024_000, false)] {
             assert_eq!(config(&spec, size).is_ok(), valid, "{size}");
         }
@@ -265,26 +248,10 @@ mod tests {
             file.mode = 0o4755;
         }
         for (secrets, configs, problem) in [
-            (
-                vec![file("a"), file("b")],
-                vec![file("a"), file("/etc/x")],
-                "",
-            ),
-            (
-                vec![file("/etc/a/./b")],
-                vec![file("etc/a//b")],
-                "conflicting target \"/etc/a/b\"",
-            ),
-            (
-                vec![file("a"), file("/run/secrets/a")],
-                vec![],
-                "conflicting target",
-            ),
-            (
-                vec![env("DB"), env("DB")],
-                vec![],
-                "conflicting target \"DB\"",
-            ),
+            (vec![file("a"), file("b")], vec![file("a"), file("/etc/x")], ""),
+            (vec![file("/etc/a/./b")], vec![file("etc/a//b")], "conflicting target \"/etc/a/b\""),
+            (vec![file("a"), file("/run/secrets/a")], vec![], "conflicting target"),
+            (vec![env("DB"), env("DB")], vec![], "conflicting target \"DB\""),
             (vec![env("1DB")], vec![], "not a valid variable name"),
             (vec![env("")], vec![], "not a valid variable name"),
             (vec![file("")], vec![], "a target is required"),

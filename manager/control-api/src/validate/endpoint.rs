@@ -127,10 +127,7 @@ fn port(field: &str, port: &PublishedPort) -> Checked {
         ));
     }
     if port.name.chars().any(char::is_control) {
-        return Err(Invalid::new(
-            format!("{field}.Name"),
-            "control characters are not allowed",
-        ));
+        return Err(Invalid::new(format!("{field}.Name"), "control characters are not allowed"));
     }
     Ok(())
 }
@@ -139,10 +136,7 @@ fn networks(networks: &[NetworkAttachmentSpec]) -> Checked {
     if networks.len() > NETWORKS_MAX {
         return Err(Invalid::new(
             "Networks",
-            format!(
-                "{} networks exceed the limit of {NETWORKS_MAX}",
-                networks.len()
-            ),
+            format!("{} networks exceed the limit of {NETWORKS_MAX}", networks.len()),
         ));
     }
     for (index, network) in networks.iter().enumerate() {
@@ -163,10 +157,7 @@ fn networks(networks: &[NetworkAttachmentSpec]) -> Checked {
         if alone && !network.aliases.is_empty() {
             return Err(Invalid::new(
                 format!("{field}.Aliases"),
-                format!(
-                    "network \"{}\" does not support aliases: omit alias",
-                    network.target
-                ),
+                format!("network \"{}\" does not support aliases: omit alias", network.target),
             ));
         }
         if networks[..index].iter().any(|n| n.target == network.target) {
@@ -178,10 +169,7 @@ fn networks(networks: &[NetworkAttachmentSpec]) -> Checked {
         if network.aliases.len() > ALIASES_MAX {
             return Err(Invalid::new(
                 format!("{field}.Aliases"),
-                format!(
-                    "{} aliases exceed the limit of {ALIASES_MAX}",
-                    network.aliases.len()
-                ),
+                format!("{} aliases exceed the limit of {ALIASES_MAX}", network.aliases.len()),
             ));
         }
         for alias in &network.aliases {

@@ -51,13 +51,9 @@ mod tests {
             interval: Duration::from_micros(interval_us),
             ..Healthcheck::default()
         };
-        for test in [
-            &[][..],
-            &["NONE"],
-            &["CMD", "true"],
-            &["CMD-SHELL", "a b"],
-            &["CMD-SHELL", "a", "b"],
-        ] {
+        for test in
+            [&[][..], &["NONE"], &["CMD", "true"], &["CMD-SHELL", "a b"], &["CMD-SHELL", "a", "b"]]
+        {
             assert_eq!(healthcheck(&check(test, 1000)), Ok(()), "{test:?}");
         }
         for test in [
@@ -71,9 +67,6 @@ mod tests {
             assert!(healthcheck(&check(test, 0)).is_err(), "{test:?}");
         }
         let error = healthcheck(&check(&[], 999)).unwrap_err().to_string();
-        assert!(
-            error.starts_with("ContainerSpec.Healthcheck.Interval: 999µs"),
-            "{error}"
-        );
+        assert!(error.starts_with("ContainerSpec.Healthcheck.Interval: 999µs"), "{error}");
     }
 }

@@ -32,10 +32,7 @@ pub fn network_spec(spec: &NetworkSpec) -> Checked {
     labels("Labels", &spec.labels)?;
     driver(spec)?;
     if !spec.ipv4 {
-        return Err(Invalid::new(
-            "EnableIPv4",
-            "IPv4 cannot be disabled: use --ipv6 to add IPv6",
-        ));
+        return Err(Invalid::new("EnableIPv4", "IPv4 cannot be disabled: use --ipv6 to add IPv6"));
     }
     combinations(spec)?;
     options(spec)?;
@@ -64,10 +61,7 @@ fn combinations(spec: &NetworkSpec) -> Checked {
     let is_overlay = spec.driver == NetworkDriver::Overlay;
     let wrong = |field: &str, problem: &str| Err(Invalid::new(field, problem));
     if spec.ingress && !is_overlay {
-        return wrong(
-            "Ingress",
-            "an ingress network must be an overlay network: use -d overlay",
-        );
+        return wrong("Ingress", "an ingress network must be an overlay network: use -d overlay");
     }
     if spec.ingress && spec.attachable {
         return wrong("Attachable", "the ingress network cannot be attachable");
@@ -89,10 +83,7 @@ fn combinations(spec: &NetworkSpec) -> Checked {
         );
     }
     if spec.config_only && spec.config_from.is_some() {
-        return wrong(
-            "ConfigFrom",
-            "a configuration-only network cannot use --config-from",
-        );
+        return wrong("ConfigFrom", "a configuration-only network cannot use --config-from");
     }
     if spec.config_only && is_overlay {
         return wrong(
@@ -164,10 +155,7 @@ fn options(spec: &NetworkSpec) -> Checked {
         {
             return Err(Invalid::new(
                 field,
-                format!(
-                    "{value:?} is not a valid mode: valid values are {}",
-                    allowed.join(", ")
-                ),
+                format!("{value:?} is not a valid mode: valid values are {}", allowed.join(", ")),
             ));
         }
     }
@@ -176,10 +164,7 @@ fn options(spec: &NetworkSpec) -> Checked {
     if needs_parent && !spec.options.contains_key("parent") {
         return Err(Invalid::new(
             "DriverConfiguration.Options[\"parent\"]",
-            format!(
-                "driver {} requires a parent interface: use --opt parent=NAME",
-                spec.driver
-            ),
+            format!("driver {} requires a parent interface: use --opt parent=NAME", spec.driver),
         ));
     }
     Ok(())
@@ -216,19 +201,12 @@ fn vnis(field: &str, value: &str, subnets: usize) -> Checked {
     distinct.sort_unstable();
     distinct.dedup();
     if distinct.len() < ids.len() {
-        return Err(Invalid::new(
-            field,
-            format!("{value:?} contains duplicates"),
-        ));
+        return Err(Invalid::new(field, format!("{value:?} contains duplicates")));
     }
     if ids.len() > subnets.max(1) {
         return Err(Invalid::new(
             field,
-            format!(
-                "{} VXLAN IDs exceed the number of subnets, {}",
-                ids.len(),
-                subnets.max(1)
-            ),
+            format!("{} VXLAN IDs exceed the number of subnets, {}", ids.len(), subnets.max(1)),
         ));
     }
     Ok(())
@@ -255,10 +233,7 @@ fn pools(spec: &NetworkSpec) -> Checked {
     if spec.pools.len() > POOLS_MAX {
         return Err(Invalid::new(
             "IPAMOptions.Configs",
-            format!(
-                "{} subnets exceed the limit of {POOLS_MAX}",
-                spec.pools.len()
-            ),
+            format!("{} subnets exceed the limit of {POOLS_MAX}", spec.pools.len()),
         ));
     }
     for (index, pool) in spec.pools.iter().enumerate() {
@@ -299,26 +274,17 @@ fn pools(spec: &NetworkSpec) -> Checked {
 
 /// Validates the subnet of a network or an address pool.
 pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
-    let wrong = |problem: String| {
-        Err(Invalid::new(
-            field,
-            format!("ipam configuration: {problem}"),
-        ))
-    };
+    let wrong =
+        |problem: String| Err(Invalid::new(field, format!("ipam configuration: {problem}")));
     if subnet != subnet.trunc() {
-        return wrong(format!(
-            "{subnet} is a host address: did you mean {}?",
-            subnet.trunc()
-        ));
+        return wrong(format!("{subnet} is a host address: did you mean {}?", subnet.trunc()));
     }
     let (min, max) = match subnet {
         IpNet::V4(_) => (PREFIX_MIN_V4, PREFIX_MAX_V4),
         IpNet::V6(_) => (PREFIX_MIN_V6, PREFIX_MAX_V6),
     };
     if !(min..=max).contains(&subnet.prefix_len()) {
-        return wrong(format!(
-            "invalid prefix length in {subnet}: it must be /{min} to /{max}"
-        ));
+        return wrong(format!("invalid prefix length in {subnet}: it must be /{min} to /{max}"));
     }
     let reserved: &[(&str, &str)] = match subnet {
         IpNet::V4(_) => &[
@@ -347,10 +313,7 @@ pub(super) fn subnet(field: &str, subnet: IpNet) -> Checked {
 
 fn pool(field: &str, pool: &AddressPool) -> Checked {
     let wrong = |part: &str, problem: String| {
-        Err(Invalid::new(
-            format!("{field}.{part}"),
-            format!("ipam configuration: {problem}"),
-        ))
+        Err(Invalid::new(format!("{field}.{part}"), format!("ipam configuration: {problem}")))
     };
     let subnet = pool.subnet;
     if let Some(range) = pool.range
@@ -366,10 +329,7 @@ fn pool(field: &str, pool: &AddressPool) -> Checked {
     if let Some(gateway) = pool.gateway
         && !is_host(&gateway)
     {
-        return wrong(
-            "Gateway",
-            format!("{gateway} is not a host address of {subnet}"),
-        );
+        return wrong("Gateway", format!("{gateway} is not a host address of {subnet}"));
     }
     let mut seen: Vec<IpAddr> = pool.gateway.into_iter().collect();
     for (name, address) in &pool.aux {
@@ -380,10 +340,7 @@ fn pool(field: &str, pool: &AddressPool) -> Checked {
             );
         }
         if seen.contains(address) {
-            return wrong(
-                "AuxiliaryAddresses",
-                format!("{name}={address} is already in use"),
-            );
+            return wrong("AuxiliaryAddresses", format!("{name}={address} is already in use"));
         }
         seen.push(*address);
     }

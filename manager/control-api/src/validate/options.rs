@@ -44,13 +44,7 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
 }
 
 fn selinux(context: &SelinuxContext) -> Checked {
-    let SelinuxContext {
-        disable,
-        user,
-        role,
-        kind,
-        level,
-    } = context;
+    let SelinuxContext { disable, user, role, kind, level } = context;
     for (field, part, separators) in [
         ("User", user, "_.-"),
         ("Role", role, "_.-"),

@@ -19,21 +19,16 @@ pub(super) fn placeholders(spec: &ServiceSpec) -> Checked {
         ..Task::new(TaskId::MIN, &service, slot)
     };
     let platform = Platform::new("linux", "x86_64");
-    let node = TaskNode {
-        hostname: "node",
-        platform: &platform,
-    };
+    let node = TaskNode { hostname: "node", platform: &platform };
     for (field, text) in templates {
         let problem = match field.as_str() {
             "ContainerSpec.Hostname" => {
                 task::hostname(&sample, node).err().map(|it| it.to_string())
             }
-            "LogDriver.Options.tag" => task::tag(text, &sample, node)
-                .err()
-                .map(|it| it.to_string()),
-            _ => task::expand(text, &sample, node)
-                .err()
-                .map(|it| it.to_string()),
+            "LogDriver.Options.tag" => {
+                task::tag(text, &sample, node).err().map(|it| it.to_string())
+            }
+            _ => task::expand(text, &sample, node).err().map(|it| it.to_string()),
         };
         if let Some(problem) = problem {
             return Err(Invalid::new(field, problem));

@@ -24,11 +24,7 @@ pub fn resources(resources: &ResourceRequirements) -> Checked {
     let limits = &resources.limits;
     let reservations = &resources.reservations;
     cpus("Resources.Limits.NanoCPUs", limits.nano_cpus)?;
-    memory(
-        "Resources.Limits.MemoryBytes",
-        limits.memory_bytes,
-        MEMORY_LIMIT_MIN,
-    )?;
+    memory("Resources.Limits.MemoryBytes", limits.memory_bytes, MEMORY_LIMIT_MIN)?;
     cpus("Resources.Reservations.NanoCPUs", reservations.nano_cpus)?;
     memory(
         "Resources.Reservations.MemoryBytes",
@@ -75,10 +71,7 @@ fn cpu_options(cpu: &CpuOptions) -> Checked {
         let problem = format!("{} is not between {least} and {most}", cpu.shares);
         return Err(Invalid::new("Resources.CPU.Shares", problem));
     }
-    for (field, list) in [
-        ("CpusetCpus", &cpu.cpuset_cpus),
-        ("CpusetMems", &cpu.cpuset_mems),
-    ] {
+    for (field, list) in [("CpusetCpus", &cpu.cpuset_cpus), ("CpusetMems", &cpu.cpuset_mems)] {
         let is_range = |range: &str| {
             let (first, last) = range.split_once('-').unwrap_or((range, range));
             let number = |text: &str| text.parse::<u16>().ok();
@@ -121,10 +114,7 @@ fn cpus(field: &str, nano_cpus: u64) -> Checked {
     }
     let value = format!("{}.{:09}", nano_cpus / NANOS, nano_cpus % NANOS);
     let value = value.trim_end_matches('0');
-    Err(Invalid::new(
-        field,
-        format!("invalid cpu value {value}: must be at least 0.001"),
-    ))
+    Err(Invalid::new(field, format!("invalid cpu value {value}: must be at least 0.001")))
 }
 
 fn memory(field: &str, bytes: u64, bytes_min: u64) -> Checked {

@@ -25,10 +25,7 @@ fn table(check: impl Fn(&str) -> Checked, rows: &[(&str, &str)]) {
             Ok(()) => assert_eq!(*words, "", "{given:?} must be rejected"),
             Err(invalid) => {
                 let text = invalid.to_string();
-                assert!(
-                    !words.is_empty() && text.contains(words),
-                    "{given:?}: {text}"
-                );
+                assert!(!words.is_empty() && text.contains(words), "{given:?}: {text}");
                 assert!(text.starts_with("F: "), "{text}");
             }
         }
@@ -71,11 +68,7 @@ fn placements() {
         outcome(|spec| Arc::make_mut(&mut spec.task).placement.constraints = vec![text.into()])
     };
     assert_eq!(constraint("node.labels.zone != a"), "ok");
-    assert_eq!(
-        constraint("node.color==red"),
-        "ok",
-        "an unknown key only warns"
-    );
+    assert_eq!(constraint("node.color==red"), "ok", "an unknown key only warns");
     assert!(constraint("node.role=worker").contains("expected == or !="));
     assert!(constraint("node.role==worker").starts_with("ok"));
     assert!(constraint("x==1").starts_with("Placement.Constraints[0]: key \"x\""));
@@ -86,10 +79,7 @@ fn placements() {
     assert_eq!(preference("engine.labels.zone"), "ok");
     for wrong in ["node.labels.", "node.id", "zone", ""] {
         let outcome = preference(wrong);
-        assert!(
-            outcome.contains("is not a valid spread descriptor"),
-            "{wrong}: {outcome}"
-        );
+        assert!(outcome.contains("is not a valid spread descriptor"), "{wrong}: {outcome}");
     }
 }
 
@@ -104,16 +94,10 @@ fn cluster_settings() {
     let secs = std::time::Duration::from_secs;
     assert_eq!(outcome(&|_| {}), "ok");
     let expiry = outcome(&|spec| spec.node_cert_expiry = secs(60));
-    assert!(
-        expiry.contains("the minimum certificate expiry time is 1h"),
-        "{expiry}"
-    );
+    assert!(expiry.contains("the minimum certificate expiry time is 1h"), "{expiry}");
     for period in [secs(0), std::time::Duration::from_millis(1), secs(7200)] {
         let heartbeat = outcome(&|spec| spec.heartbeat_period = period);
-        assert!(
-            heartbeat.contains("it must be 100ms to 3600s"),
-            "{heartbeat}"
-        );
+        assert!(heartbeat.contains("it must be 100ms to 3600s"), "{heartbeat}");
     }
     assert!(outcome(&|spec| spec.snapshot_interval = 0).starts_with("Raft.SnapshotInterval: 0"));
 }

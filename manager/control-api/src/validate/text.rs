@@ -46,9 +46,7 @@ pub fn name(field: &str, name: &str) -> Checked {
 pub fn hostname(field: &str, name: &str) -> Checked {
     let label = |label: &str| {
         !label.is_empty()
-            && label
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
@@ -100,20 +98,13 @@ pub fn user(field: &str, user: &str) -> Checked {
     let part = |part: &str| {
         !part.is_empty()
             && !part.starts_with('-')
-            && part
-                .chars()
-                .all(|c| !c.is_whitespace() && !c.is_control() && c != ':')
+            && part.chars().all(|c| !c.is_whitespace() && !c.is_control() && c != ':')
     };
-    let (name, group) = user
-        .split_once(':')
-        .map_or((user, None), |(n, g)| (n, Some(g)));
+    let (name, group) = user.split_once(':').map_or((user, None), |(n, g)| (n, Some(g)));
     if user.is_empty() || part(name) && group.is_none_or(part) {
         return Ok(());
     }
-    Err(Invalid::new(
-        field,
-        format!("{user:?} is not valid: it must be user or user:group"),
-    ))
+    Err(Invalid::new(field, format!("{user:?} is not valid: it must be user or user:group")))
 }
 
 /// The kernel truncates strings at a NUL character.

@@ -9,16 +9,8 @@ use super::{Checked, Invalid, labels, text, valid};
 /// Validates the options for volumes and images of a mount, which depend on its type.
 pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
     let options = [
-        (
-            "VolumeOptions",
-            MountKind::Volume,
-            mount.volume == VolumeOptions::default(),
-        ),
-        (
-            "ImageOptions",
-            MountKind::Image,
-            mount.image == ImageOptions::default(),
-        ),
+        ("VolumeOptions", MountKind::Volume, mount.volume == VolumeOptions::default()),
+        ("ImageOptions", MountKind::Image, mount.image == ImageOptions::default()),
         (
             "TmpfsOptions",
             MountKind::Tmpfs,
@@ -35,10 +27,7 @@ pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
         MountKind::Volume => volume(field, mount),
         MountKind::Image => {
             valid(format!("{field}.Source"), mount.source.parse::<ImageName>())?;
-            subpath(
-                &format!("{field}.ImageOptions.Subpath"),
-                &mount.image.subpath,
-            )
+            subpath(&format!("{field}.ImageOptions.Subpath"), &mount.image.subpath)
         }
         MountKind::Bind | MountKind::Tmpfs => Ok(()),
     }
@@ -60,19 +49,13 @@ fn volume(field: &str, mount: &Mount) -> Checked {
     }
     let options = format!("{field}.VolumeOptions");
     labels(&format!("{options}.Labels"), &volume.labels)?;
-    labels(
-        &format!("{options}.DriverConfig.Options"),
-        &volume.driver_config.options,
-    )?;
+    labels(&format!("{options}.DriverConfig.Options"), &volume.driver_config.options)?;
     let checked = volume.driver_config.check();
     checked.map_err(|problem| Invalid::new(format!("{options}.DriverConfig"), problem))?;
     if source.is_empty() && !volume.driver_config.is_local() {
         return Err(Invalid::new(
             format!("{field}.Source"),
-            format!(
-                "the driver {:?} needs a volume name",
-                volume.driver_config.name
-            ),
+            format!("the driver {:?} needs a volume name", volume.driver_config.name),
         ));
     }
     if source.is_empty() && !volume.subpath.is_empty() {
@@ -125,33 +108,15 @@ mod tests {
             (mount(Image, "web:1", "", "", ""), ""),
             (mount(Volume, "/srv", "", "", ""), "use the type bind"),
             (mount(Volume, "a b", "", "", ""), "only [a-zA-Z0-9]"),
-            (
-                mount(Volume, "../{{.Task.Slot}}", "", "", ""),
-                "not a valid volume name",
-            ),
-            (
-                mount(Volume, "db", "", "", "size=1"),
-                "invalid option \"size\"",
-            ),
+            (mount(Volume, "../{{.Task.Slot}}", "", "", ""), "not a valid volume name"),
+            (mount(Volume, "db", "", "", "size=1"), "invalid option \"size\""),
             (mount(Volume, "", "", "plugin", ""), "needs a volume name"),
             (mount(Volume, "", "a", "", ""), "always new"),
-            (
-                mount(Volume, "db", "../a", "", ""),
-                "must be a relative path",
-            ),
+            (mount(Volume, "db", "../a", "", ""), "must be a relative path"),
             (mount(Volume, "db", "/a", "", ""), "must be a relative path"),
-            (
-                mount(Bind, "/a", "a", "", ""),
-                "VolumeOptions: is not valid",
-            ),
-            (
-                mount(Image, "web:1", "a", "", ""),
-                "VolumeOptions: is not valid",
-            ),
-            (
-                mount(Image, "", "", "", ""),
-                "image reference must be provided",
-            ),
+            (mount(Bind, "/a", "a", "", ""), "VolumeOptions: is not valid"),
+            (mount(Image, "web:1", "a", "", ""), "VolumeOptions: is not valid"),
+            (mount(Image, "", "", "", ""), "image reference must be provided"),
         ] {
             let error = volume_and_image("Mounts[0]", &mount).err();
             let error = error.map(|error| error.to_string()).unwrap_or_default();

@@ -76,14 +76,8 @@ fn managers_and_enough_workers_keep_an_image() {
         (&["manager", "has"], "dk"),
         (&["manager", "has", "has", ""], "dkk-"),
         (&["manager", "manager", "manager", "has", ""], "dddk-"),
-        (
-            &["manager has", "manager has", "manager has", "has"],
-            "kkk-",
-        ),
-        (
-            &["manager has", "manager has", "manager has", "manager"],
-            "kkkd",
-        ),
+        (&["manager has", "manager has", "manager has", "has"], "kkk-"),
+        (&["manager has", "manager has", "manager has", "manager"], "kkkd"),
         (&["manager has", "has", "has down", ""], "kkkd"),
         (&["manager has", "has", "has drained", ""], "kkkd"),
         (&["manager has", "has", "has drained", "has"], "kk-k"),
@@ -130,10 +124,7 @@ fn removed_holders_are_remembered() {
     let before = state(service(), &["manager", "has down"]);
     let before = CopyPlan::new(&before, &CopyPlan::default(), &none);
     let after = CopyPlan::new(&state(service(), &["manager"]), &before, &none);
-    assert_eq!(
-        after.hostnames[&digest()],
-        BTreeSet::from(["n2".to_owned()])
-    );
+    assert_eq!(after.hostnames[&digest()], BTreeSet::from(["n2".to_owned()]));
 }
 
 #[test]
@@ -151,17 +142,11 @@ fn workers_take_the_copies_for_which_a_manager_has_no_room() {
             .as_mut()
             .unwrap()
             .images
-            .push(NodeImage {
-                digests: vec![digest],
-                ..NodeImage::default()
-            });
+            .push(NodeImage { digests: vec![digest], ..NodeImage::default() });
     }
     actions.push(Action::Update(manager.into()));
     for (index, action) in (2..).zip(actions) {
-        let transaction = Transaction {
-            now: Timestamp::from_secs(2),
-            actions: vec![action],
-        };
+        let transaction = Transaction { now: Timestamp::from_secs(2), actions: vec![action] };
         state.apply(Version { index }, &transaction).unwrap();
     }
     let plan = CopyPlan::new(&state, &CopyPlan::default(), &BTreeSet::new());
@@ -208,10 +193,6 @@ fn target_of_a_move_gets_the_image_of_its_tasks() {
             actions: vec![Action::Create(cluster.into())],
         };
         state.apply(Version { index: 2 }, &transaction).unwrap();
-        assert_eq!(
-            orders(&state, &BTreeSet::new()),
-            expected,
-            "{target} {phase:?}"
-        );
+        assert_eq!(orders(&state, &BTreeSet::new()), expected, "{target} {phase:?}");
     }
 }

@@ -86,9 +86,7 @@ impl SentEndpoints {
         let prints = self.settings.iter().chain(self.networks.values());
         let prints = prints.chain(self.services.values());
         let prints = prints.chain(self.tasks.values()).chain(self.nodes.values());
-        prints.fold((0, 0), |(count, sum), print| {
-            (count + 1, sum.wrapping_add(*print))
-        })
+        prints.fold((0, 0), |(count, sum), print| (count + 1, sum.wrapping_add(*print)))
     }
 }
 
@@ -105,8 +103,6 @@ fn common<I: Ord + Copy>(
     now: &BTreeMap<I, Option<u64>>,
     earlier: &BTreeMap<I, Option<u64>>,
 ) -> BTreeMap<I, Option<u64>> {
-    let both = now
-        .iter()
-        .filter(|(id, print)| earlier.get(id) == Some(print));
+    let both = now.iter().filter(|(id, print)| earlier.get(id) == Some(print));
     both.map(|(id, print)| (*id, *print)).collect()
 }

@@ -23,12 +23,7 @@ pub(crate) fn interest(state: &State, node: NodeId) -> BTreeSet<NetworkId> {
         .filter_map(|name| Some(state.network_by_name(name)?.id))
         .collect();
     on.extend(sources);
-    on.extend(
-        state
-            .ingress()
-            .map(|network| network.id)
-            .filter(|id| is_published(state, *id)),
-    );
+    on.extend(state.ingress().map(|network| network.id).filter(|id| is_published(state, *id)));
     on
 }
 
@@ -81,10 +76,7 @@ pub(super) fn network(
 ) -> Option<objects::Network> {
     let network = state.network(id).filter(|_| on.contains(&id))?;
     // Nodes compare records, so unnecessary version changes are omitted.
-    let network = Network {
-        meta: Meta::default(),
-        ..Network::clone(network)
-    };
+    let network = Network { meta: Meta::default(), ..Network::clone(network) };
     Some((&network).into())
 }
 
@@ -127,10 +119,7 @@ fn hostname(task: &Task, node: Option<&Node>) -> String {
     let unknown = NodeDescription::default();
     let description = node.and_then(|node| node.description.as_ref());
     let description = description.unwrap_or(&unknown);
-    let task_node = TaskNode {
-        hostname: &description.hostname,
-        platform: &description.platform,
-    };
+    let task_node = TaskNode { hostname: &description.hostname, platform: &description.platform };
     template::task::hostname(task, task_node).unwrap_or_default()
 }
 
@@ -142,13 +131,9 @@ pub(super) fn service(
     let service = state.service(id)?;
     let endpoint = &service.endpoint;
     let virtual_ips = endpoint.virtual_ips.iter();
-    let virtual_ips: Vec<_> = virtual_ips
-        .filter(|vip| on.contains(&vip.network))
-        .copied()
-        .collect();
-    let requested: Vec<_> = requested_networks(service)
-        .filter(|(id, _)| on.contains(id))
-        .collect();
+    let virtual_ips: Vec<_> =
+        virtual_ips.filter(|vip| on.contains(&vip.network)).copied().collect();
+    let requested: Vec<_> = requested_networks(service).filter(|(id, _)| on.contains(id)).collect();
     if virtual_ips.is_empty() && requested.is_empty() {
         return None;
     }
@@ -159,11 +144,7 @@ pub(super) fn service(
         name: service.spec.name.clone(),
         mode: service.spec.endpoint.mode,
         affinity: service.spec.endpoint.affinity,
-        routing: if is_on_ingress {
-            routing(service)
-        } else {
-            Routing::default()
-        },
+        routing: if is_on_ingress { routing(service) } else { Routing::default() },
         candidate_share: service.candidate_share().unwrap_or_default(),
         ports: ports
             .filter(|port| is_on_ingress && port.mode == PublishMode::Ingress)
@@ -178,17 +159,11 @@ pub(super) fn service(
 }
 
 pub(super) fn routing(service: &Service) -> Routing {
-    let is_tried = service
-        .open_trial()
-        .is_some_and(|it| it.state != TrialState::Paused);
+    let is_tried = service.open_trial().is_some_and(|it| it.state != TrialState::Paused);
     Routing {
         routes: service.spec.routes(),
         shadow_share: service.shadow_share(),
-        matches: if is_tried {
-            service.spec.update_matches()
-        } else {
-            vec![]
-        },
+        matches: if is_tried { service.spec.update_matches() } else { vec![] },
         counted_since: service.counted_since(),
     }
 }
@@ -216,9 +191,7 @@ pub(super) fn knows_all_nodes(state: &State, own: NodeId, on: &BTreeSet<NetworkI
 pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Item = NetworkId> {
     let tasks = state.tasks_on_node(id).filter(|task| is_attached(task));
     let attached = tasks.flat_map(|task| &task.attachments);
-    attached
-        .filter(|it| !it.addresses.is_empty())
-        .map(|it| it.network)
+    attached.filter(|it| !it.addresses.is_empty()).map(|it| it.network)
 }
 
 /// Whether two nodes share a network or one of them is a manager.
@@ -230,10 +203,7 @@ pub(crate) fn is_peer(state: &State, id: NodeId, own: NodeId, on: &BTreeSet<Netw
 /// Returns the record of a node for its peers.
 pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
     let node = state.node(id)?;
-    let reported = node
-        .description
-        .as_ref()
-        .map(|reported| reported.network.clone());
+    let reported = node.description.as_ref().map(|reported| reported.network.clone());
     let reported = reported.unwrap_or_default();
     Some(Peer {
         node: id,

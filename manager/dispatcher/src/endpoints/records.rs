@@ -17,10 +17,7 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn new(change: Change) -> Self {
-        Self {
-            fingerprint: proto::fingerprint(&change),
-            encoded: change.into(),
-        }
+        Self { fingerprint: proto::fingerprint(&change), encoded: change.into() }
     }
 }
 
@@ -51,10 +48,7 @@ impl SharedRecords {
     pub(super) fn follow(&mut self, state: &State) {
         let version = state.version();
         if self.version != version {
-            *self = Self {
-                version,
-                ..Self::default()
-            };
+            *self = Self { version, ..Self::default() };
         }
     }
 

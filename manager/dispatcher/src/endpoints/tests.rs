@@ -92,35 +92,24 @@ impl World {
         world.commit(vec![Action::Create(cluster.into())]);
         for number in 1..=NODES {
             world.commit(vec![Action::Create(node(number).into())]);
-            world
-                .sessions
-                .insert(NodeId::from_number(number), Session::default());
+            world.sessions.insert(NodeId::from_number(number), Session::default());
         }
         for number in (1..=NETWORKS).chain([INGRESS]) {
             world.commit(vec![Action::Create(network(number).into())]);
         }
         for session in world.sessions.values_mut() {
-            session.dirty = DirtyEndpoints {
-                interest: true,
-                settings: true,
-                ..DirtyEndpoints::default()
-            };
+            session.dirty =
+                DirtyEndpoints { interest: true, settings: true, ..DirtyEndpoints::default() };
         }
         world
     }
 
     /// Applies a transaction and marks dirty records, as the dispatcher does.
     fn commit(&mut self, actions: Vec<Action>) {
-        let version = Version {
-            index: self.state.version().index + 1,
-        };
+        let version = Version { index: self.state.version().index + 1 };
         let now = Timestamp::from_secs(1);
         let changes = self.state.apply(version, &Transaction { now, actions });
-        for marked in changes
-            .unwrap()
-            .iter()
-            .flat_map(|c| concerns(c, &self.state))
-        {
+        for marked in changes.unwrap().iter().flat_map(|c| concerns(c, &self.state)) {
             for (id, session) in &mut self.sessions {
                 let is_meant = match marked.node {
                     Some(node) => node == *id,
@@ -140,9 +129,7 @@ impl World {
             session.on = interest(&self.state, node);
         }
         let on = session.on.clone();
-        let changes = session
-            .sent
-            .incremental(&self.state, node, on, dirty, &mut self.shared);
+        let changes = session.sent.incremental(&self.state, node, on, dirty, &mut self.shared);
         session.known.apply_changes(changes);
     }
 
@@ -166,10 +153,7 @@ fn node(number: u128) -> Node {
             },
             ..NodeDescription::default()
         }),
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         ..Node::new(NodeId::from_number(number))
     }
 }
@@ -197,10 +181,7 @@ fn service(number: u128, networks: &[u128], publishes: bool) -> Service {
         aliases: vec![format!("alias{number}")],
         ..NetworkAttachmentSpec::default()
     });
-    let mut task = TaskSpec {
-        networks: requested.collect(),
-        ..TaskSpec::default()
-    };
+    let mut task = TaskSpec { networks: requested.collect(), ..TaskSpec::default() };
     task.container.hostname = "{{.Node.Hostname}}-{{.Task.Slot}}".to_owned();
     let port = PublishedPort {
         published_port: u16::try_from(8000 + number).unwrap(),
@@ -250,18 +231,13 @@ fn task(number: u128, service: &Service, node: NodeId) -> Task {
     let attachment = |network: &u128| NetworkAttachment {
         network: NetworkId::from_number(*network),
         addresses: vec![
-            format!("10.{network}.{}.{}/16", 2 + number / 250, number % 250 + 2)
-                .parse()
-                .unwrap(),
+            format!("10.{network}.{}.{}/16", 2 + number / 250, number % 250 + 2).parse().unwrap(),
         ],
         aliases: vec![],
     };
     Task {
         node_id: Some(node),
-        status: TaskStatus {
-            state: TaskState::Assigned,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         attachments: networks(service).iter().map(attachment).collect(),
         ..Task::new(TaskId::from_number(number), service, 1)
     }
@@ -278,10 +254,7 @@ impl World {
         let some = tasks.get(usize::try_from(some).unwrap()).copied();
         let status = |task, state| Action::TaskStatus {
             task,
-            status: TaskStatus {
-                state,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state, ..TaskStatus::default() },
         };
         let actions = match (self.below(13), stored, some) {
             (0 | 1, None, _) => {
@@ -296,29 +269,19 @@ impl World {
                 }
                 vec![Action::Create(service(number, &on, publishes).into())]
             }
-            (2 | 3, Some(stored), _) => vec![Action::ServiceEndpoint {
-                service: stored.id,
-                endpoint: given(&stored),
-            }],
+            (2 | 3, Some(stored), _) => {
+                vec![Action::ServiceEndpoint { service: stored.id, endpoint: given(&stored) }]
+            }
             (4 | 5, Some(stored), _) if self.state.node(node_id).is_some() => {
                 vec![Action::Create(task(number, &stored, node_id).into())]
             }
             (6 | 7, _, Some(task)) => vec![status(task, TaskState::Running)],
-            (8, _, Some(task)) => vec![Action::TaskDesired {
-                task,
-                desired: TaskState::Shutdown,
-            }],
+            (8, _, Some(task)) => vec![Action::TaskDesired { task, desired: TaskState::Shutdown }],
             (9, _, Some(task)) => vec![status(task, TaskState::Failed)],
-            (10, _, Some(task)) => vec![Action::Remove {
-                id: ObjectId::Task(task),
-                version: None,
-            }],
+            (10, _, Some(task)) => vec![Action::Remove { id: ObjectId::Task(task), version: None }],
             (11, Some(stored), _) => match self.below(4) {
                 3 => vec![self.other_role(node_id)],
-                0 => vec![Action::Remove {
-                    id: ObjectId::Service(stored.id),
-                    version: None,
-                }],
+                0 => vec![Action::Remove { id: ObjectId::Service(stored.id), version: None }],
                 1 => vec![self.other_status(node_id)],
                 _ => self.other_keys(),
             },
@@ -335,14 +298,8 @@ impl World {
         } else if self.below(3) == 0 {
             changed.trial = None;
         } else {
-            changed
-                .spec
-                .labels
-                .insert("swarm.update-steps".into(), "5%".into());
-            Arc::make_mut(&mut changed.spec.task)
-                .container
-                .env
-                .push("A=1".into());
+            changed.spec.labels.insert("swarm.update-steps".into(), "5%".into());
+            Arc::make_mut(&mut changed.spec.task).container.env.push("A=1".into());
             changed = stored.with_spec(changed.spec);
         }
         Action::Update(changed.into())
@@ -355,10 +312,7 @@ impl World {
         description.hostname = format!("m-{state:?}");
         Action::NodeStatus {
             node,
-            status: NodeStatus {
-                state,
-                ..NodeStatus::default()
-            },
+            status: NodeStatus { state, ..NodeStatus::default() },
             description: Some(description),
         }
     }
@@ -430,9 +384,7 @@ fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &Re
         .collect();
     let vips = state.services().flat_map(|s| &s.endpoint.virtual_ips);
     let vips = vips.map(|vip| vip.network);
-    let ending = state
-        .tasks()
-        .filter(|task| !task.status.state.is_terminal());
+    let ending = state.tasks().filter(|task| !task.status.state.is_terminal());
     let ending =
         ending.flat_map(|task| task.attachments.iter().map(|attachment| attachment.network));
     let ingress = NetworkId::from_number(INGRESS);
@@ -457,10 +409,7 @@ fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &Re
     let is_manager = |node: NodeId| state.node(node).unwrap().manager_status.is_some();
     let others = state.nodes().map(|other| other.id);
     for other in others.filter(|other| *other != node && (is_manager(node) || is_manager(*other))) {
-        assert!(
-            known.peers.contains_key(other.as_str()),
-            "gossip with managers"
-        );
+        assert!(known.peers.contains_key(other.as_str()), "gossip with managers");
     }
     for task in tasks {
         let received = &known.tasks[task.id.as_str()];

@@ -33,11 +33,7 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
     let spec = |image: &str| {
         let mut task = TaskSpec::default();
         task.container.image = image.into();
-        ServiceSpec {
-            name: format!("s{number}"),
-            task: Arc::new(task),
-            ..ServiceSpec::default()
-        }
+        ServiceSpec { name: format!("s{number}"), task: Arc::new(task), ..ServiceSpec::default() }
     };
     Service {
         spec: spec(image),
@@ -61,10 +57,7 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
 fn task_of(service: u128, number: u128, on: u128, image: &str, state: TaskState) -> Task {
     let mut task = task(number, on, state);
     Arc::make_mut(&mut task.spec).container.image = image.into();
-    Task {
-        service_id: ServiceId::from_number(service),
-        ..task
-    }
+    Task { service_id: ServiceId::from_number(service), ..task }
 }
 
 /// Nodes 1 and 2 have `shared` images.
@@ -72,17 +65,12 @@ fn state(shared: &[NodeImage], objects: Vec<Object>) -> State {
     let mut state = State::default();
     let nodes = [1, 2].map(|number| {
         let mut node = node(number, NodeState::Ready);
-        node.description = Some(types::node::NodeDescription {
-            images: shared.to_vec(),
-            ..Default::default()
-        });
+        node.description =
+            Some(types::node::NodeDescription { images: shared.to_vec(), ..Default::default() });
         Object::from(node)
     });
     let actions = nodes.into_iter().chain(objects).map(Action::Create);
-    let transaction = Transaction {
-        now: Timestamp::from_secs(1),
-        actions: actions.collect(),
-    };
+    let transaction = Transaction { now: Timestamp::from_secs(1), actions: actions.collect() };
     state.apply(Version { index: 1 }, &transaction).unwrap();
     state
 }
@@ -146,13 +134,7 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
 #[test]
 fn copies_are_kept() {
     let images = ["copy", "other"].map(image);
-    let copy = ImageCopy {
-        name: pinned("copy").parse().unwrap(),
-        sources: vec![],
-    };
+    let copy = ImageCopy { name: pinned("copy").parse().unwrap(), sources: vec![] };
     let state = state(&images, vec![]);
-    assert_eq!(
-        removable(&state, NodeId::from_number(1), &images, &[copy]),
-        [1]
-    );
+    assert_eq!(removable(&state, NodeId::from_number(1), &images, &[copy]), [1]);
 }

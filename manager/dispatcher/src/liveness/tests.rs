@@ -26,11 +26,7 @@ impl Liveness<&'static str> {
 
 /// Expired nodes with their reasons.
 fn expired(liveness: &mut Liveness<&'static str>, at: Instant) -> Vec<(NodeId, Reason)> {
-    liveness
-        .expired(at)
-        .into_iter()
-        .map(|e| (e.node, e.reason))
-        .collect()
+    liveness.expired(at).into_iter().map(|e| (e.node, e.reason)).collect()
 }
 
 #[test]
@@ -42,16 +38,9 @@ fn node_expires_after_three_missed_heartbeats() {
     assert_eq!(liveness.next_expiry(), Some(secs(start, 4.0)));
     assert!(liveness.expired(secs(start, 3.9)).is_empty());
     let due = liveness.expired(secs(start, 4.0));
-    assert_eq!(
-        (due[0].reason, due[0].session),
-        (Reason::Heartbeat, Some("a"))
-    );
+    assert_eq!((due[0].reason, due[0].session), (Reason::Heartbeat, Some("a")));
     assert!(!liveness.heartbeat(node(1), registered.key, secs(start, 4.1), LIMITS));
-    assert_eq!(
-        expired(&mut liveness, secs(start, 5.0)).len(),
-        1,
-        "reported until it is settled"
-    );
+    assert_eq!(expired(&mut liveness, secs(start, 5.0)).len(), 1, "reported until it is settled");
     liveness.settled(node(1));
     assert_eq!(liveness.next_expiry(), None);
 }
@@ -61,10 +50,7 @@ fn longer_grace_applies_to_the_last_heartbeat() {
     let start = Instant::now();
     let mut liveness = Liveness::new();
     liveness.register(node(1), "a", start, LIMITS).unwrap();
-    let extended = Limits {
-        disconnect_grace: Duration::from_secs(30),
-        ..LIMITS
-    };
+    let extended = Limits { disconnect_grace: Duration::from_secs(30), ..LIMITS };
     let mut expire = |at| liveness.expire(secs(start, at), extended, |_| None).len();
     assert_eq!([3.0, 29.9, 30.0].map(&mut expire), [0, 0, 1]);
 }
@@ -76,22 +62,15 @@ fn node_can_reconnect_within_grace_period() {
     let first = liveness.register(node(1), "a", start, LIMITS).unwrap();
     assert!(!first.is_resumed);
     liveness.broken(node(1), first.key, start, LIMITS);
-    let second = liveness
-        .register(node(1), "b", secs(start, 1.4), LIMITS)
-        .unwrap();
+    let second = liveness.register(node(1), "b", secs(start, 1.4), LIMITS).unwrap();
     assert!(second.is_resumed && second.superseded.is_none());
     // The end of the old session does not affect the new one.
     liveness.broken(node(1), first.key, secs(start, 1.4), LIMITS);
     liveness.disconnected(node(1), first.key, secs(start, 1.4), LIMITS, false);
     assert!(liveness.expired(secs(start, 4.0)).is_empty());
     liveness.broken(node(1), second.key, secs(start, 2.0), LIMITS);
-    assert_eq!(
-        expired(&mut liveness, secs(start, 3.5)),
-        [(node(1), Reason::Broken)]
-    );
-    let third = liveness
-        .register(node(1), "c", secs(start, 3.6), LIMITS)
-        .unwrap();
+    assert_eq!(expired(&mut liveness, secs(start, 3.5)), [(node(1), Reason::Broken)]);
+    let third = liveness.register(node(1), "c", secs(start, 3.6), LIMITS).unwrap();
     assert!(!third.is_resumed, "it was down in the meantime");
 }
 
@@ -172,10 +151,7 @@ fn unreachable_node_expires_once_unless_it_responds() {
     let registered = liveness.register(node(1), "a", start, LIMITS).unwrap();
     liveness.unreachable(node(1), LIMITS);
     assert!(liveness.heartbeat(node(1), registered.key, secs(start, 1.4), LIMITS));
-    assert!(
-        liveness.expired(secs(start, 1.5)).is_empty(),
-        "it sent a heartbeat"
-    );
+    assert!(liveness.expired(secs(start, 1.5)).is_empty(), "it sent a heartbeat");
     liveness.unreachable(node(1), LIMITS);
     liveness.unreachable(node(2), LIMITS);
     let due = liveness.expired(secs(start, 2.9));
@@ -198,10 +174,7 @@ fn planned_disconnect_leaves_time_to_replace_daemon() {
     // The stream ends right after the disconnect message.
     liveness.broken(node(1), session.key, start, LIMITS);
     assert!(liveness.expired(secs(start, 14.9)).is_empty());
-    assert_eq!(
-        expired(&mut liveness, secs(start, 15.0)),
-        [(node(1), Reason::Disconnected)]
-    );
+    assert_eq!(expired(&mut liveness, secs(start, 15.0)), [(node(1), Reason::Disconnected)]);
 }
 
 #[test]
@@ -222,21 +195,10 @@ fn new_session_replaces_old_one_within_rate_limit() {
     assert_eq!(second.superseded, Some("a"));
     assert_eq!(liveness.session(node(1)), Some(&"b"));
     liveness.register(node(1), "c", start, LIMITS).unwrap();
-    assert_eq!(
-        liveness
-            .register(node(1), "d", secs(start, 7.9), LIMITS)
-            .unwrap_err(),
-        TooMany
-    );
-    assert_eq!(
-        liveness.session(node(1)),
-        Some(&"c"),
-        "the rejected registration changes nothing"
-    );
+    assert_eq!(liveness.register(node(1), "d", secs(start, 7.9), LIMITS).unwrap_err(), TooMany);
+    assert_eq!(liveness.session(node(1)), Some(&"c"), "the rejected registration changes nothing");
     liveness.register(node(2), "x", start, LIMITS).unwrap();
-    liveness
-        .register(node(1), "e", secs(start, 8.0), LIMITS)
-        .unwrap();
+    liveness.register(node(1), "e", secs(start, 8.0), LIMITS).unwrap();
 }
 
 #[test]
@@ -246,26 +208,15 @@ fn nodes_must_register_with_new_leader() {
     for number in 1..=2 {
         liveness.expect(node(number), start, LIMITS);
     }
-    let come = liveness
-        .register(node(1), "a", secs(start, 5.0), LIMITS)
-        .unwrap();
-    assert!(
-        !come.is_resumed,
-        "the stored state is unknown and must change to ready"
-    );
+    let come = liveness.register(node(1), "a", secs(start, 5.0), LIMITS).unwrap();
+    assert!(!come.is_resumed, "the stored state is unknown and must change to ready");
     liveness.expect(node(1), secs(start, 5.5), LIMITS);
     let gossip = |liveness: &mut Liveness<_>, at, answers| {
-        let expired = liveness
-            .expire(secs(start, at), LIMITS, |_| answers)
-            .into_iter();
+        let expired = liveness.expire(secs(start, at), LIMITS, |_| answers).into_iter();
         expired.map(|it| (it.node, it.reason)).collect::<Vec<_>>()
     };
     let due = [(node(2), Reason::Unregistered)];
-    assert_eq!(
-        gossip(&mut liveness, 6.0, Some(false)),
-        due,
-        "its machine failed"
-    );
+    assert_eq!(gossip(&mut liveness, 6.0, Some(false)), due, "its machine failed");
     let mut other = Liveness::<&str>::new();
     other.expect(node(2), start, LIMITS);
     for at in [6.0, 9.9] {
@@ -274,12 +225,7 @@ fn nodes_must_register_with_new_leader() {
     }
     assert_eq!(gossip(&mut other, 10.0, None), due);
     assert_eq!(liveness.remove(node(1)), Some("a"));
-    assert!(
-        liveness
-            .expired(secs(start, 60.0))
-            .iter()
-            .all(|e| e.node != node(1))
-    );
+    assert!(liveness.expired(secs(start, 60.0)).iter().all(|e| e.node != node(1)));
 }
 
 /// Losses of a node whose daemon fails after a heartbeat at zero seconds, with the time in seconds.
@@ -364,10 +310,7 @@ fn suspended_manager_extends_expiry_times() {
     liveness.register(node(1), "a", start, LIMITS).unwrap();
     liveness.postpone(Duration::from_secs(7));
     assert!(liveness.expired(secs(start, 9.9)).is_empty());
-    assert_eq!(
-        expired(&mut liveness, secs(start, 10.0)),
-        [(node(1), Reason::Heartbeat)]
-    );
+    assert_eq!(expired(&mut liveness, secs(start, 10.0)), [(node(1), Reason::Heartbeat)]);
 }
 
 #[test]
@@ -380,10 +323,7 @@ fn replacements_start_when_heartbeats_and_gossip_are_missing() {
     // The time at which gossip notices the failure, and the losses with their times in whole seconds.
     let table: [(_, &[(u64, Loss)]); 4] = [
         (Some(1), &[(2, Loss::Contact), (10, Loss::Machine)]),
-        (
-            Some(60),
-            &[(10, Loss::Daemon), (61, Loss::Contact), (69, Loss::Machine)],
-        ),
+        (Some(60), &[(10, Loss::Daemon), (61, Loss::Contact), (69, Loss::Machine)]),
         (Some(1000), &[(10, Loss::Daemon)]),
         (None, &[(10, Loss::Machine)]),
     ];

@@ -17,28 +17,19 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let mut fixture = Self {
-            state: State::default(),
-            index: 0,
-        };
+        let mut fixture = Self { state: State::default(), index: 0 };
         let network = |number: u8, name: &str, attachable| Network {
             id: NetworkId::from_number(number.into()),
             meta: Meta::default(),
-            spec: NetworkSpec {
-                name: name.to_owned(),
-                attachable,
-                ..NetworkSpec::default()
-            },
+            spec: NetworkSpec { name: name.to_owned(), attachable, ..NetworkSpec::default() },
             subnets: vec![Subnet {
                 subnet: format!("10.0.{number}.0/24").parse().unwrap(),
                 gateway: format!("10.0.{number}.1").parse().unwrap(),
                 vni: 4096 + u32::from(number),
             }],
         };
-        let cluster = Cluster {
-            feature_level: LOCAL_CONTAINER_LEVEL - 1,
-            ..types::testing::cluster()
-        };
+        let cluster =
+            Cluster { feature_level: LOCAL_CONTAINER_LEVEL - 1, ..types::testing::cluster() };
         fixture.apply(vec![
             Action::Create(Object::from(cluster)),
             Action::Create(Object::from(node(1, NodeState::Ready))),
@@ -101,33 +92,13 @@ fn containers_receive_addresses_on_attachable_networks() {
     for (number, networks, expected) in [
         (1, &[("front", "")][..], Ok("10.0.1.2")),
         // Another network, and an address of the first one that the container already has.
-        (
-            1,
-            &[("front", "10.0.1.2"), ("back", "")],
-            Ok("10.0.1.2 10.0.2.2"),
-        ),
+        (1, &[("front", "10.0.1.2"), ("back", "")], Ok("10.0.1.2 10.0.2.2")),
         (1, &[("back", "")], Ok("10.0.2.2")),
         (2, &[(&network_id, "10.0.1.7")], Ok("10.0.1.7")),
-        (
-            3,
-            &[("front", "10.0.1.7")],
-            Err("10.0.1.7 on network front is in use"),
-        ),
-        (
-            3,
-            &[("front", "10.0.2.7")],
-            Err("10.0.2.7 is not in a subnet of network front"),
-        ),
-        (
-            3,
-            &[("closed", "")],
-            Err("network closed is not attachable: create it with"),
-        ),
-        (
-            3,
-            &[("front", ""), ("missing", "")],
-            Err("network missing not found"),
-        ),
+        (3, &[("front", "10.0.1.7")], Err("10.0.1.7 on network front is in use")),
+        (3, &[("front", "10.0.2.7")], Err("10.0.2.7 is not in a subnet of network front")),
+        (3, &[("closed", "")], Err("network closed is not attachable: create it with")),
+        (3, &[("front", ""), ("missing", "")], Err("network missing not found")),
         (9, &[("front", "")], Err("belongs to another task")),
     ] {
         let attached = fixture.attach(number, networks);
@@ -141,14 +112,8 @@ fn containers_receive_addresses_on_attachable_networks() {
     assert_eq!(level, LOCAL_CONTAINER_LEVEL);
     let tasks = fixture.state.tasks().filter(|task| task.is_local());
     let names: BTreeMap<_, _> = tasks.map(|task| (task.id, task.name())).collect();
-    assert_eq!(
-        names.len(),
-        2,
-        "refused containers leave nothing: {names:?}"
-    );
-    let removal = fixture
-        .state
-        .check_network_removal(NetworkId::from_number(2));
+    assert_eq!(names.len(), 2, "refused containers leave nothing: {names:?}");
+    let removal = fixture.state.check_network_removal(NetworkId::from_number(2));
     let problem = removal.unwrap_err().1;
     assert!(problem.contains("in use by container db"), "{problem}");
 }

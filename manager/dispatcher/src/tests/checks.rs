@@ -9,11 +9,7 @@ use super::fixture::Fixture;
 
 #[tokio::test]
 async fn nodes_without_a_session_are_listed_with_the_reason() {
-    let nodes = [
-        (1, NodeState::Down),
-        (2, NodeState::Disconnected),
-        (3, NodeState::Ready),
-    ];
+    let nodes = [(1, NodeState::Down), (2, NodeState::Disconnected), (3, NodeState::Ready)];
     let fixture = Fixture::leading(&nodes).await;
     let checks = fixture.dispatcher.check_networks(false).await.unwrap();
     let problems: Vec<&str> = checks.iter().map(|check| check.problem.as_str()).collect();
@@ -40,20 +36,11 @@ async fn lost_leadership_is_no_problem_of_the_nodes() {
 async fn address_conflicts_belong_to_the_machine() {
     let fixture = Fixture::leading(&[(1, NodeState::Down), (2, NodeState::Down)]).await;
     let subnet = "10.1.0.0/24".parse().unwrap();
-    let pool = AddressPool {
-        subnet,
-        range: None,
-        gateway: None,
-        aux: [].into(),
-    };
+    let pool = AddressPool { subnet, range: None, gateway: None, aux: [].into() };
     let network = Network {
         id: NetworkId::from_number(1),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            name: "back".to_owned(),
-            pools: vec![pool],
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { name: "back".to_owned(), pools: vec![pool], ..NetworkSpec::default() },
         subnets: vec![],
     };
     let mut description = NodeDescription::default();

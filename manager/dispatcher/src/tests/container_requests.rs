@@ -22,13 +22,8 @@ fn request(task: u128) -> ContainerRequest {
 async fn permissions_reach_the_node_of_the_task_only() {
     let nodes = [1, 2, 3].map(|number| (number, NodeState::Ready));
     let mut fixture = Fixture::leading(&nodes).await;
-    let task = Task {
-        node_id: Some(NodeId::from_number(2)),
-        ..types::testing::task(7)
-    };
-    fixture
-        .propose(vec![Action::Create(Object::from(task))])
-        .await;
+    let task = Task { node_id: Some(NodeId::from_number(2)), ..types::testing::task(7) };
+    fixture.propose(vec![Action::Create(Object::from(task))]).await;
     let mut agent = fixture.register(2).await.unwrap();
     let mut leader = DispatcherClient::new(fixture.connect(1));
     let mut permit = async |node: u128, task| {
@@ -40,11 +35,9 @@ async fn permissions_reach_the_node_of_the_task_only() {
         response.map(|it| it.into_inner().permission_id)
     };
     let id = permit(2, 7).await.unwrap();
-    for (node, task, expected) in [
-        (3, 7, Code::NotFound),
-        (2, 8, Code::NotFound),
-        (9, 7, Code::NotFound),
-    ] {
+    for (node, task, expected) in
+        [(3, 7, Code::NotFound), (2, 8, Code::NotFound), (9, 7, Code::NotFound)]
+    {
         let refused = permit(node, task).await.unwrap_err();
         assert_eq!(refused.code(), expected, "{refused}");
     }
@@ -73,14 +66,9 @@ async fn events_are_acknowledged() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Ready)]).await;
     let mut agent = fixture.register(1).await.unwrap();
     let events = vec![proto::events::Event::default(); 3];
-    let message = wire::NodeEvents {
-        sequence: 5,
-        events,
-    };
+    let message = wire::NodeEvents { sequence: 5, events };
     agent.send(agent_message::Message::Events(message)).await;
     while agent.receive().await.unwrap()
-        != Some(manager_message::Message::EventsAck(wire::NodeEventsAck {
-            sequence: 5,
-        }))
+        != Some(manager_message::Message::EventsAck(wire::NodeEventsAck { sequence: 5 }))
     {}
 }

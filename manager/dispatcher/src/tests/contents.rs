@@ -46,19 +46,11 @@ fn words(agent: &Agent, set: &wire::Assignments) -> Vec<String> {
 }
 
 fn secret_key(version: u64) -> ContentKey {
-    ContentKey {
-        id: ContentId::Secret(SecretId::from_number(1)),
-        version,
-        task: None,
-    }
+    ContentKey { id: ContentId::Secret(SecretId::from_number(1)), version, task: None }
 }
 
 fn version(number: u64, data: Vec<u8>) -> ContentVersion {
-    ContentVersion {
-        number,
-        created_at: Timestamp::default(),
-        data: SecretBytes::new(data),
-    }
+    ContentVersion { number, created_at: Timestamp::default(), data: SecretBytes::new(data) }
 }
 
 /// A store with the secret `db` in versions 1 and 2, and the config `app` in version 1.
@@ -67,10 +59,7 @@ async fn fill(fixture: &Fixture) {
     let key = StoreKey::try_from(&bytes[..]).unwrap();
     let sealed = |number: u64| {
         let plain = Plain::new(format!("v{number}").into_bytes());
-        version(
-            number,
-            key.seal(&secret_key(number).context(), plain).unwrap(),
-        )
+        version(number, key.seal(&secret_key(number).context(), plain).unwrap())
     };
     let state = fixture.store.state();
     let cluster = Cluster {
@@ -80,19 +69,13 @@ async fn fill(fixture: &Fixture) {
     let secret = Secret {
         id: SecretId::from_number(1),
         meta: Meta::default(),
-        spec: SecretSpec {
-            name: "db".into(),
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { name: "db".into(), ..SecretSpec::default() },
         versions: vec![sealed(1), sealed(2)],
     };
     let config = Config {
         id: ConfigId::from_number(1),
         meta: Meta::default(),
-        spec: ConfigSpec {
-            name: "app".into(),
-            ..ConfigSpec::default()
-        },
+        spec: ConfigSpec { name: "app".into(), ..ConfigSpec::default() },
         versions: vec![version(1, b"c1".to_vec())],
     };
     let actions = vec![
@@ -105,14 +88,12 @@ async fn fill(fixture: &Fixture) {
 
 fn using(mut task: Task, secret: Option<u64>, config: bool) -> Task {
     let container = &mut Arc::make_mut(&mut task.spec).container;
-    container
-        .secrets
-        .extend(secret.map(|version| SecretReference {
-            secret_id: SecretId::from_number(1),
-            secret_name: "db".into(),
-            version,
-            target: ReferenceTarget::Env("DB".into()),
-        }));
+    container.secrets.extend(secret.map(|version| SecretReference {
+        secret_id: SecretId::from_number(1),
+        secret_name: "db".into(),
+        version,
+        target: ReferenceTarget::Env("DB".into()),
+    }));
     container.configs.extend(config.then(|| ConfigReference {
         config_id: ConfigId::from_number(1),
         config_name: "app".into(),
@@ -127,10 +108,7 @@ fn create(task: Task) -> Action {
 }
 
 fn reach(number: u128, state: TaskState) -> Action {
-    Action::TaskStatus {
-        task: TaskId::from_number(number),
-        status: status(state),
-    }
+    Action::TaskStatus { task: TaskId::from_number(number), status: status(state) }
 }
 
 #[tokio::test]
@@ -148,10 +126,7 @@ async fn content_is_sent_with_first_task_and_removed_with_last() {
     let mut one = fixture.register(1).await.unwrap();
     let mut two = fixture.register(2).await.unwrap();
     let set = one.assignments().await;
-    assert_eq!(
-        words(&one, &set),
-        ["+secret v1", "+config c1", "task", "task"]
-    );
+    assert_eq!(words(&one, &set), ["+secret v1", "+config c1", "task", "task"]);
     let set = two.assignments().await;
     assert_eq!(words(&two, &set), ["task"], "no content of other nodes");
 

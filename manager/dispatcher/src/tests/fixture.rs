@@ -73,8 +73,7 @@ impl Fixture {
 
     pub(super) fn lead(&mut self) {
         let (dispatcher, shutdown) = (self.dispatcher.clone(), self.shutdown.clone());
-        self.tasks
-            .spawn(async move { dispatcher.run(shutdown, LoopMonitor::default()).await });
+        self.tasks.spawn(async move { dispatcher.run(shutdown, LoopMonitor::default()).await });
     }
 
     pub(super) fn stop_leading(&self) {
@@ -104,11 +103,7 @@ impl Fixture {
 
     pub(super) fn node_status(&self, number: u128) -> NodeStatus {
         let state = self.store.state();
-        state
-            .node(NodeId::from_number(number))
-            .unwrap()
-            .status
-            .clone()
+        state.node(NodeId::from_number(number)).unwrap().status.clone()
     }
 
     pub(super) fn node_state(&self, number: u128) -> NodeState {
@@ -122,9 +117,7 @@ impl Fixture {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(LONG, wait)
-            .await
-            .expect("the condition is met in time");
+        tokio::time::timeout(LONG, wait).await.expect("the condition is met in time");
     }
 }
 
@@ -153,11 +146,7 @@ impl Agent {
             DispatcherClient::new(channel).session(stream).await
         };
         let incoming = agent.await?.into_inner();
-        Ok(Self {
-            outgoing: Some(outgoing),
-            incoming,
-            key,
-        })
+        Ok(Self { outgoing: Some(outgoing), incoming, key })
     }
 
     pub(super) async fn send(&self, message: agent_message::Message) {
@@ -165,8 +154,7 @@ impl Agent {
     }
 
     pub(super) async fn beat(&self) {
-        self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))
-            .await;
+        self.send(agent_message::Message::Heartbeat(wire::Heartbeat {})).await;
     }
 
     pub(super) async fn report(&self, sequence: u64, reports: &[(u128, TaskState)]) {
@@ -175,11 +163,7 @@ impl Agent {
             status: Some((&status(*state)).into()),
         };
         let reports = reports.iter().map(report).collect();
-        self.send(agent_message::Message::Statuses(wire::StatusBatch {
-            sequence,
-            reports,
-        }))
-        .await;
+        self.send(agent_message::Message::Statuses(wire::StatusBatch { sequence, reports })).await;
     }
 
     /// Closes the agent's side of the stream.
@@ -236,9 +220,7 @@ impl Agent {
 }
 
 async fn send(outgoing: &mpsc::Sender<wire::AgentMessage>, message: agent_message::Message) {
-    let message = wire::AgentMessage {
-        message: Some(message),
-    };
+    let message = wire::AgentMessage { message: Some(message) };
     // An ended session accepts no messages.
     drop(outgoing.send(message).await);
 }
@@ -271,20 +253,13 @@ fn cluster() -> Cluster {
 
 pub(crate) fn node(number: u128, state: NodeState) -> Node {
     Node {
-        status: NodeStatus {
-            state,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state, ..NodeStatus::default() },
         ..Node::new(NodeId::from_number(number))
     }
 }
 
 pub(super) fn status(state: TaskState) -> TaskStatus {
-    TaskStatus {
-        state,
-        message: state.to_string(),
-        ..TaskStatus::default()
-    }
+    TaskStatus { state, message: state.to_string(), ..TaskStatus::default() }
 }
 
 /// A task on a node.

@@ -10,11 +10,7 @@ use super::fixture::Fixture;
 
 #[tokio::test(start_paused = true)]
 async fn nodes_are_unknown_to_new_leader_until_they_register() {
-    let nodes = [
-        (1, NodeState::Ready),
-        (2, NodeState::Ready),
-        (3, NodeState::Down),
-    ];
+    let nodes = [(1, NodeState::Ready), (2, NodeState::Ready), (3, NodeState::Down)];
     let mut fixture = Fixture::leading(&nodes).await;
     assert_eq!(fixture.node_state(1), NodeState::Unknown);
     assert!(fixture.node_status(2).message.contains("leadership change"));
@@ -22,23 +18,10 @@ async fn nodes_are_unknown_to_new_leader_until_they_register() {
 
     let mut agent = fixture.register(1).await.unwrap();
     let status = fixture.node_status(1);
-    assert_eq!(
-        (status.state, status.message.as_str()),
-        (NodeState::Ready, "")
-    );
-    assert_eq!(
-        status.addr,
-        Some([10, 0, 0, 1].into()),
-        "the address of the connection"
-    );
+    assert_eq!((status.state, status.message.as_str()), (NodeState::Ready, ""));
+    assert_eq!(status.addr, Some([10, 0, 0, 1].into()), "the address of the connection");
     let state = fixture.store.state();
-    assert_eq!(
-        state
-            .node(types::NodeId::from_number(1))
-            .unwrap()
-            .hostname(),
-        "host"
-    );
+    assert_eq!(state.node(types::NodeId::from_number(1)).unwrap().hostname(), "host");
     let first = agent.receive().await.unwrap().unwrap();
     assert!(
         matches!(first, manager_message::Message::Started(s) if s.heartbeat_period == 1_000_000_000)
@@ -46,10 +29,7 @@ async fn nodes_are_unknown_to_new_leader_until_they_register() {
 
     let began = tokio::time::Instant::now();
     fixture.until(|f| f.node_state(2) == NodeState::Down).await;
-    assert!(
-        began.elapsed() > Duration::from_secs(9),
-        "the grace period of known nodes"
-    );
+    assert!(began.elapsed() > Duration::from_secs(9), "the grace period of known nodes");
     assert!(fixture.node_status(2).message.contains("did not register"));
 }
 
@@ -61,11 +41,7 @@ async fn missing_heartbeats_end_session_and_mark_node_as_down() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         agent.beat().await;
     }
-    assert_eq!(
-        fixture.node_state(1),
-        NodeState::Ready,
-        "heartbeats keep the node ready"
-    );
+    assert_eq!(fixture.node_state(1), NodeState::Ready, "heartbeats keep the node ready");
     let began = tokio::time::Instant::now();
     fixture.until(|f| f.node_state(1) == NodeState::Down).await;
     let took = began.elapsed();
@@ -74,19 +50,11 @@ async fn missing_heartbeats_end_session_and_mark_node_as_down() {
         "expected the grace period, got {took:?}"
     );
     assert_eq!(fixture.node_status(1).message, "heartbeat failure");
-    assert_eq!(
-        fixture.node_status(1).addr,
-        Some([10, 0, 0, 1].into()),
-        "its last address"
-    );
+    assert_eq!(fixture.node_status(1).addr, Some([10, 0, 0, 1].into()), "its last address");
     assert_eq!(agent.end().await.unwrap_err().code(), Code::Unavailable);
 
     fixture.register(1).await.unwrap();
-    assert_eq!(
-        fixture.node_state(1),
-        NodeState::Ready,
-        "it becomes ready again"
-    );
+    assert_eq!(fixture.node_state(1), NodeState::Ready, "it becomes ready again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,11 +96,7 @@ async fn node_is_disconnected_while_its_machine_answers() {
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(fixture.node_state(1), NodeState::Disconnected);
     let agent = fixture.register(1).await.unwrap();
-    assert_eq!(
-        fixture.node_state(1),
-        NodeState::Ready,
-        "its daemon is back"
-    );
+    assert_eq!(fixture.node_state(1), NodeState::Ready, "its daemon is back");
     drop(agent);
     fixture.until(is(NodeState::Disconnected)).await;
     fixture.set_answers(1, false);
@@ -143,11 +107,7 @@ async fn node_is_disconnected_while_its_machine_answers() {
 async fn planned_disconnect_has_fifteen_seconds() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let mut agent = fixture.register(1).await.unwrap();
-    agent
-        .send(agent_message::Message::Disconnect(wire::Disconnect {
-            leaving: false,
-        }))
-        .await;
+    agent.send(agent_message::Message::Disconnect(wire::Disconnect { leaving: false })).await;
     agent.end().await.unwrap();
     let began = tokio::time::Instant::now();
     fixture.until(|f| f.node_state(1) == NodeState::Down).await;
@@ -161,9 +121,7 @@ async fn changed_heartbeat_period_is_sent_with_next_response() {
     let mut agent = fixture.register(1).await.unwrap();
     let mut cluster = types::Cluster::clone(fixture.store.state().cluster().unwrap());
     cluster.spec.heartbeat_period = Duration::from_secs(5);
-    fixture
-        .propose(vec![store::Action::Update(cluster.into())])
-        .await;
+    fixture.propose(vec![store::Action::Update(cluster.into())]).await;
     agent.beat().await;
     loop {
         match agent.receive().await.unwrap().unwrap() {
@@ -175,11 +133,7 @@ async fn changed_heartbeat_period_is_sent_with_next_response() {
         }
     }
     tokio::time::sleep(Duration::from_secs(14)).await;
-    assert_eq!(
-        fixture.node_state(1),
-        NodeState::Ready,
-        "three of the new periods"
-    );
+    assert_eq!(fixture.node_state(1), NodeState::Ready, "three of the new periods");
 }
 
 #[tokio::test(start_paused = true)]
@@ -194,11 +148,7 @@ async fn registrations_are_rate_limited() {
     let refused = fixture.register(1).await.map(drop).unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(
-        fixture.node_state(1),
-        NodeState::Ready,
-        "the last valid session continues"
-    );
+    assert_eq!(fixture.node_state(1), NodeState::Ready, "the last valid session continues");
 }
 
 /// Adds these nodes to one network, each with a task.
@@ -229,9 +179,7 @@ async fn on_one_network(fixture: &Fixture, nodes: &[u128]) {
 }
 
 fn lost(numbers: &[u128]) -> agent_message::Message {
-    let ids = numbers
-        .iter()
-        .map(|number| types::NodeId::from_number(*number));
+    let ids = numbers.iter().map(|number| types::NodeId::from_number(*number));
     agent_message::Message::DeadPeers(wire::DeadPeers {
         node_ids: ids.map(|id| id.to_string()).collect(),
     })
@@ -239,10 +187,7 @@ fn lost(numbers: &[u128]) -> agent_message::Message {
 
 /// Waits until the agent receives a probe.
 async fn called(agent: &mut super::fixture::Agent) {
-    while !matches!(
-        agent.receive().await,
-        Ok(Some(manager_message::Message::Probe(_)))
-    ) {}
+    while !matches!(agent.receive().await, Ok(Some(manager_message::Message::Probe(_)))) {}
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,10 +201,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     let update = store::Action::Update(cluster.into());
     fixture.propose(vec![update]).await;
     on_one_network(&fixture, &[1, 2, 3]).await;
-    let (first, second) = (
-        fixture.register(1).await.unwrap(),
-        fixture.register(2).await.unwrap(),
-    );
+    let (first, second) = (fixture.register(1).await.unwrap(), fixture.register(2).await.unwrap());
     let mut third = fixture.register(3).await.unwrap();
     for agent in [&first, &second] {
         agent.send(lost(&[])).await;
@@ -279,9 +221,7 @@ async fn unreachable_node_is_down_after_grace_period() {
     second.send(lost(&[3])).await;
     fixture.until(|f| f.node_state(3) == NodeState::Down).await;
     let took = began.elapsed();
-    let late = took
-        .checked_sub(grace)
-        .expect("not before the grace period ends");
+    let late = took.checked_sub(grace).expect("not before the grace period ends");
     assert!(late < Duration::from_millis(100), "{took:?}");
     let message = fixture.node_status(3).message;
     assert!(message.contains("peers"), "{message}");
@@ -310,23 +250,14 @@ async fn false_reports_of_one_worker_are_ignored() {
     second.disconnect();
     second.end().await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_400)).await;
-    assert_eq!(
-        fixture.node_state(2),
-        NodeState::Ready,
-        "within its grace period"
-    );
+    assert_eq!(fixture.node_state(2), NodeState::Ready, "within its grace period");
     let second = fixture.register(2).await.unwrap();
     second.beat().await;
     for garbage in [vec!["?".to_owned()], vec![String::new(); 5000]] {
         false_reporter
-            .send(agent_message::Message::DeadPeers(wire::DeadPeers {
-                node_ids: garbage,
-            }))
+            .send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids: garbage }))
             .await;
-        assert_eq!(
-            false_reporter.end().await.unwrap_err().code(),
-            Code::InvalidArgument
-        );
+        assert_eq!(false_reporter.end().await.unwrap_err().code(), Code::InvalidArgument);
         false_reporter = fixture.register(1).await.unwrap();
     }
 }

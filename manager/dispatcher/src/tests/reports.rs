@@ -19,20 +19,12 @@ async fn with_tasks() -> Fixture {
         task(2, 1, TaskState::Running),
         task(3, 2, TaskState::Assigned),
     ];
-    fixture
-        .propose(tasks.map(|t| Action::Create(t.into())).to_vec())
-        .await;
+    fixture.propose(tasks.map(|t| Action::Create(t.into())).to_vec()).await;
     fixture
 }
 
 fn state_of(fixture: &Fixture, number: u128) -> TaskState {
-    fixture
-        .store
-        .state()
-        .task(TaskId::from_number(number))
-        .unwrap()
-        .status
-        .state
+    fixture.store.state().task(TaskId::from_number(number)).unwrap().status.state
 }
 
 #[tokio::test]
@@ -41,40 +33,18 @@ async fn reports_are_stored_before_they_are_acknowledged() {
     let mut agent = fixture.register(1).await.unwrap();
     // The third task was deleted while the report was in transit.
     agent
-        .report(
-            7,
-            &[
-                (1, TaskState::Running),
-                (2, TaskState::Starting),
-                (99, TaskState::Failed),
-            ],
-        )
+        .report(7, &[(1, TaskState::Running), (2, TaskState::Starting), (99, TaskState::Failed)])
         .await;
     assert_eq!(agent.ack().await, 7);
     assert_eq!(state_of(&fixture, 1), TaskState::Running);
-    assert_eq!(
-        state_of(&fixture, 2),
-        TaskState::Running,
-        "a lower state is ignored"
-    );
+    assert_eq!(state_of(&fixture, 2), TaskState::Running, "a lower state is ignored");
     let stored = fixture.store.state();
-    assert!(
-        stored
-            .task(TaskId::from_number(1))
-            .unwrap()
-            .status
-            .applied_at
-            .is_set()
-    );
+    assert!(stored.task(TaskId::from_number(1)).unwrap().status.applied_at.is_set());
 
     agent.report(8, &[(1, TaskState::Running)]).await;
     assert_eq!(agent.ack().await, 8);
     let again = fixture.store.state().version();
-    assert_eq!(
-        again,
-        stored.version(),
-        "known statuses need no transaction"
-    );
+    assert_eq!(again, stored.version(), "known statuses need no transaction");
 }
 
 #[tokio::test]
@@ -83,28 +53,20 @@ async fn ended_task_keeps_its_end() {
     let mut agent = fixture.register(1).await.unwrap();
     let mut stored = vec![];
     for second in 1..=3 {
-        let rejected = TaskStatus {
-            timestamp: Timestamp::from_secs(second),
-            ..status(TaskState::Rejected)
-        };
+        let rejected =
+            TaskStatus { timestamp: Timestamp::from_secs(second), ..status(TaskState::Rejected) };
         let report = wire::TaskReport {
             task_id: TaskId::from_number(1).to_string(),
             status: Some((&rejected).into()),
         };
-        let batch = wire::StatusBatch {
-            sequence: second,
-            reports: vec![report],
-        };
+        let batch = wire::StatusBatch { sequence: second, reports: vec![report] };
         agent.send(agent_message::Message::Statuses(batch)).await;
         agent.ack().await;
         let state = fixture.store.state();
         stored.push(state.task(TaskId::from_number(1)).unwrap().status.clone());
     }
     assert_eq!(stored[0].timestamp, Timestamp::from_secs(1));
-    assert!(
-        stored.iter().all(|status| *status == stored[0]),
-        "{stored:?}"
-    );
+    assert!(stored.iter().all(|status| *status == stored[0]), "{stored:?}");
 }
 
 #[tokio::test]
@@ -118,11 +80,7 @@ async fn nodes_report_only_their_tasks_and_agent_states() {
         agent.report(1, &[(1, TaskState::Accepted), report]).await;
         assert_eq!(agent.end().await.unwrap_err().code(), code, "{report:?}");
         assert_eq!(state_of(&fixture, 3), TaskState::Assigned);
-        assert_eq!(
-            state_of(&fixture, 1),
-            TaskState::Assigned,
-            "the whole batch is rejected"
-        );
+        assert_eq!(state_of(&fixture, 1), TaskState::Assigned, "the whole batch is rejected");
     }
 }
 
@@ -130,9 +88,7 @@ async fn nodes_report_only_their_tasks_and_agent_states() {
 async fn reports_on_tasks_of_other_nodes_are_dropped() {
     let mut fixture = with_tasks().await;
     let mut agent = fixture.register(1).await.unwrap();
-    agent
-        .report(1, &[(3, TaskState::Failed), (1, TaskState::Accepted)])
-        .await;
+    agent.report(1, &[(3, TaskState::Failed), (1, TaskState::Accepted)]).await;
     assert_eq!(agent.ack().await, 1);
     assert_eq!(state_of(&fixture, 3), TaskState::Assigned);
     assert_eq!(state_of(&fixture, 1), TaskState::Accepted);
@@ -148,10 +104,7 @@ async fn long_texts_are_truncated() {
         task_id: TaskId::from_number(1).to_string(),
         status: Some((&long).into()),
     };
-    let batch = wire::StatusBatch {
-        sequence: 1,
-        reports: vec![report],
-    };
+    let batch = wire::StatusBatch { sequence: 1, reports: vec![report] };
     agent.send(agent_message::Message::Statuses(batch)).await;
     agent.ack().await;
     let stored = fixture.store.state();
@@ -169,10 +122,8 @@ async fn reports_received_during_a_transaction_are_combined() {
     });
     let (writer, queue) = Writer::new();
     let writing = queue.commit_all(slow.clone(), System::host(), LoopMonitor::default());
-    let action = |n| Action::TaskDesired {
-        task: TaskId::from_number(n),
-        desired: TaskState::Remove,
-    };
+    let action =
+        |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Remove };
     let asking = async {
         let mut written = vec![writer.write(vec![action(0)]).await];
         while slow.sizes.lock().unwrap().is_empty() {
@@ -207,9 +158,7 @@ async fn many_node_descriptions_are_split_into_transactions() {
     };
     let written = writer.write(vec![description; 50]).await;
     drop(writer);
-    queue
-        .commit_all(proposer.clone(), System::host(), LoopMonitor::default())
-        .await;
+    queue.commit_all(proposer.clone(), System::host(), LoopMonitor::default()).await;
     written.await.unwrap().unwrap();
     let sizes = proposer.sizes.lock().unwrap().clone();
     assert_eq!(sizes, [10; 5]);
@@ -223,10 +172,8 @@ async fn node_descriptions_are_rate_limited() {
     let before = fixture.store.state().version().index;
     let start = tokio::time::Instant::now();
     for number in 0..20 {
-        let description = NodeDescription {
-            hostname: format!("host{number}"),
-            ..NodeDescription::default()
-        };
+        let description =
+            NodeDescription { hostname: format!("host{number}"), ..NodeDescription::default() };
         let description = agent_message::Message::Description((&description).into());
         agent.send(description).await;
     }

@@ -27,11 +27,8 @@ async fn with_proxy_on(hostname: &str) -> Store {
         constraints: vec![format!("node.hostname=={hostname}").into()],
         ..RouteSettings::default()
     });
-    service.spec.labels = [
-        (ROUTE.into(), HOST.into()),
-        (AUTOSCALE.into(), "max=9,rps=1".into()),
-    ]
-    .into();
+    service.spec.labels =
+        [(ROUTE.into(), HOST.into()), (AUTOSCALE.into(), "max=9,rps=1".into())].into();
     let pem = StoreKey::try_from(&[7; 32][..])
         .unwrap()
         .seal(&key_context(HOST), Plain::new(b"key".to_vec()));
@@ -56,10 +53,7 @@ async fn with_proxy_on(hostname: &str) -> Store {
     let ingress = Network {
         id: NetworkId::from_number(1),
         meta,
-        spec: NetworkSpec {
-            ingress: true,
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { ingress: true, ..NetworkSpec::default() },
         subnets: vec![],
     };
     let objects = [
@@ -71,10 +65,7 @@ async fn with_proxy_on(hostname: &str) -> Store {
         certificate.into(),
     ];
     let store = Store::new();
-    LocalProposer::new(store.clone())
-        .propose(objects.map(Action::Create).into())
-        .await
-        .unwrap();
+    LocalProposer::new(store.clone()).propose(objects.map(Action::Create).into()).await.unwrap();
     store
 }
 
@@ -87,17 +78,10 @@ async fn only_nodes_with_a_proxy_receive_keys() {
             NodeId::from_number(1),
             Some(&key.seal_key()),
         );
-        messages
-            .into_iter()
-            .flat_map(|it| it.certificates)
-            .collect::<Vec<_>>()
+        messages.into_iter().flat_map(|it| it.certificates).collect::<Vec<_>>()
     };
     assert_eq!(changes("n2").await, []);
-    assert_eq!(
-        *key.open(&key_context(HOST), &changes("n1").await[0].1)
-            .unwrap(),
-        b"key"
-    );
+    assert_eq!(*key.open(&key_context(HOST), &changes("n1").await[0].1).unwrap(), b"key");
     assert_eq!(changes("n1").await, []);
     assert_eq!(changes("n2").await, [(HOST.to_owned(), vec![])]);
 }
@@ -110,23 +94,15 @@ async fn only_requests_of_proxies_in_the_present_step_count() {
             service: ServiceId::from_number(1),
             counted_since: Timestamp::from_secs(since),
             elapsed: Duration::from_secs(1),
-            counts: RequestCounts {
-                stable: 10,
-                ..RequestCounts::default()
-            },
+            counts: RequestCounts { stable: 10, ..RequestCounts::default() },
         };
         loads.add_requests(
             &state,
             NodeId::from_number(node),
-            wire::RequestReports {
-                reports: vec![(&report).into()],
-            },
+            wire::RequestReports { reports: vec![(&report).into()] },
         );
     }
-    let sums: Vec<_> = loads
-        .take_requests()
-        .iter()
-        .map(|(node, it)| (*node, it.counts.stable))
-        .collect();
+    let sums: Vec<_> =
+        loads.take_requests().iter().map(|(node, it)| (*node, it.counts.stable)).collect();
     assert_eq!(sums, [(NodeId::from_number(1), 20)]);
 }

@@ -12,9 +12,7 @@ use super::fixture::{Fixture, node, status, task};
 /// IDs of updated tasks with their desired states, and of removed tasks.
 fn changes(set: &wire::Assignments) -> Vec<(u128, Option<u32>)> {
     let number = |id: &str| {
-        (1..100)
-            .find(|n| TaskId::from_number(*n).to_string() == id)
-            .expect("a task of the test")
+        (1..100).find(|n| TaskId::from_number(*n).to_string() == id).expect("a task of the test")
     };
     let change = |change: &wire::AssignmentChange| match change.change.as_ref().unwrap() {
         Change::UpdateTask(task) => Some((number(&task.id), Some(task.desired_state))),
@@ -37,48 +35,27 @@ async fn first_assignment_set_is_complete_and_later_ones_incremental() {
         task(3, 1, TaskState::Pending),
         task(4, 2, TaskState::Assigned),
     ];
-    fixture
-        .propose(tasks.map(|t| Action::Create(t.into())).to_vec())
-        .await;
+    fixture.propose(tasks.map(|t| Action::Create(t.into())).to_vec()).await;
     let mut agent = fixture.register(1).await.unwrap();
     let set = agent.assignments().await;
-    assert_eq!(
-        (set.kind(), set.applies_to, set.results_in),
-        (Kind::Complete, 0, 1)
-    );
-    assert_eq!(
-        changes(&set),
-        [(1, RUNNING), (2, RUNNING)],
-        "its own tasks from state assigned on"
-    );
+    assert_eq!((set.kind(), set.applies_to, set.results_in), (Kind::Complete, 0, 1));
+    assert_eq!(changes(&set), [(1, RUNNING), (2, RUNNING)], "its own tasks from state assigned on");
 
     // The agent's own reports are not sent back; changes of the desired state are.
-    let running = Action::TaskStatus {
-        task: TaskId::from_number(1),
-        status: status(TaskState::Running),
-    };
+    let running =
+        Action::TaskStatus { task: TaskId::from_number(1), status: status(TaskState::Running) };
     fixture.propose(vec![running]).await;
-    let stop = |n| Action::TaskDesired {
-        task: TaskId::from_number(n),
-        desired: TaskState::Shutdown,
-    };
+    let stop =
+        |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Shutdown };
     fixture.propose(vec![stop(1), stop(4)]).await;
     let set = agent.assignments().await;
-    assert_eq!(
-        (set.kind(), set.applies_to, set.results_in),
-        (Kind::Incremental, 1, 2)
-    );
+    assert_eq!((set.kind(), set.applies_to, set.results_in), (Kind::Incremental, 1, 2));
     assert_eq!(changes(&set), [(1, SHUTDOWN)]);
 
     // Assigned and deleted before the agent was notified.
-    let assigned = Action::TaskStatus {
-        task: TaskId::from_number(3),
-        status: status(TaskState::Assigned),
-    };
-    let remove = |n| Action::Remove {
-        id: ObjectId::Task(TaskId::from_number(n)),
-        version: None,
-    };
+    let assigned =
+        Action::TaskStatus { task: TaskId::from_number(3), status: status(TaskState::Assigned) };
+    let remove = |n| Action::Remove { id: ObjectId::Task(TaskId::from_number(n)), version: None };
     fixture
         .propose(vec![
             assigned,
@@ -97,19 +74,11 @@ async fn notices_contain_node_managers_and_root_cas() {
     let mut fixture = Fixture::leading(&[(1, NodeState::Unknown)]).await;
     let mut agent = fixture.register(1).await.unwrap();
     let notice = agent.notice().await;
-    assert_eq!(
-        (notice.managers.len(), notice.root_bundle_pem.as_str()),
-        (0, "first root")
-    );
+    assert_eq!((notice.managers.len(), notice.root_bundle_pem.as_str()), (0, "first root"));
 
     let mut manager = node(7, NodeState::Unknown);
-    manager.manager_status = Some(ManagerStatus {
-        raft_id: 7,
-        addr: "10.0.0.7:2377".to_owned(),
-    });
-    fixture
-        .propose(vec![Action::Create(Object::from(manager))])
-        .await;
+    manager.manager_status = Some(ManagerStatus { raft_id: 7, addr: "10.0.0.7:2377".to_owned() });
+    fixture.propose(vec![Action::Create(Object::from(manager))]).await;
     assert_eq!(agent.notice().await.managers, ["10.0.0.7:2377"]);
 
     let mut own = types::Node::clone(fixture.store.state().node(NodeId::from_number(1)).unwrap());
@@ -152,10 +121,7 @@ async fn only_the_leader_accepts_sessions() {
     let mut fixture = Fixture::new(&[(1, NodeState::Unknown)]).await;
     let refused = fixture.register(1).await.map(drop).unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    assert_eq!(
-        refused.metadata().get(proto::LEADER_KEY).unwrap(),
-        "10.0.0.9:2377"
-    );
+    assert_eq!(refused.metadata().get(proto::LEADER_KEY).unwrap(), "10.0.0.9:2377");
 
     fixture.lead();
     fixture.until(|f| f.dispatcher.leadership().is_some()).await;
@@ -175,9 +141,7 @@ async fn unknown_nodes_are_rejected() {
 
     let mut agent = fixture.register(1).await.unwrap();
     let id = ObjectId::Node(NodeId::from_number(1));
-    fixture
-        .propose(vec![Action::Remove { id, version: None }])
-        .await;
+    fixture.propose(vec![Action::Remove { id, version: None }]).await;
     assert_eq!(agent.end().await.unwrap_err().code(), Code::NotFound);
 }
 

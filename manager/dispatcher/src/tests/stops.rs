@@ -21,10 +21,7 @@ async fn two_nodes() -> (Fixture, Agent, Agent) {
     let network = Network {
         id: NETWORK,
         meta: Meta::default(),
-        spec: NetworkSpec {
-            name: "back".to_owned(),
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { name: "back".to_owned(), ..NetworkSpec::default() },
         subnets: vec![Subnet {
             subnet: "10.1.0.0/24".parse().unwrap(),
             gateway: "10.1.0.1".parse().unwrap(),
@@ -54,17 +51,14 @@ async fn confirm(agent: &mut Agent) {
     let applied = agent_message::Message::EndpointsApplied(wire::EndpointsApplied {});
     agent.send(applied).await;
     agent.beat().await;
-    while !matches!(
-        agent.receive().await.unwrap().unwrap(),
-        manager_message::Message::Heartbeat(_)
-    ) {}
+    while !matches!(agent.receive().await.unwrap().unwrap(), manager_message::Message::Heartbeat(_))
+    {
+    }
 }
 
 async fn stop(fixture: &Fixture, number: u128) {
-    let stop = Action::TaskDesired {
-        task: TaskId::from_number(number),
-        desired: TaskState::Shutdown,
-    };
+    let stop =
+        Action::TaskDesired { task: TaskId::from_number(number), desired: TaskState::Shutdown };
     fixture.propose(vec![stop]).await;
 }
 
@@ -85,11 +79,8 @@ async fn stop_waits_until_other_nodes_have_removed_the_task() {
     let busy = Duration::from_secs(2);
     let (waited, ()) = tokio::join!(time_until_stop(&mut owner), async {
         let changes = other.assignments().await.changes;
-        let [
-            wire::AssignmentChange {
-                change: Some(Change::UpdateEndpoint(endpoint)),
-            },
-        ] = &changes[..]
+        let [wire::AssignmentChange { change: Some(Change::UpdateEndpoint(endpoint)) }] =
+            &changes[..]
         else {
             panic!("expected one endpoint, got {changes:?}");
         };

@@ -66,21 +66,15 @@ impl Demand {
         self.recent.retain(|(at, _)| now.since(*at) < WINDOW);
         self.recent.push_back((now, load));
         let most = self.mean().most;
-        self.peaks
-            .retain(|(at, peak)| *peak > most && now.since(*at) <= cooldown);
+        self.peaks.retain(|(at, peak)| *peak > most && now.since(*at) <= cooldown);
         self.peaks.push_back((now, most));
     }
 
     fn mean(&self) -> Load {
         let mut sum = Load::default();
-        self.recent
-            .iter()
-            .for_each(|(_, load)| sum.add(load.least, load.most));
+        self.recent.iter().for_each(|(_, load)| sum.add(load.least, load.most));
         let count = self.recent.len().max(1) as u64;
-        Load {
-            least: sum.least / count,
-            most: sum.most / count,
-        }
+        Load { least: sum.least / count, most: sum.most / count }
     }
 
     /// `None` until the measurements cover the window.
@@ -109,10 +103,7 @@ impl Demand {
         } else {
             None
         };
-        Some(Decision {
-            change,
-            is_limited: exceeds(peak, settings.max),
-        })
+        Some(Decision { change, is_limited: exceeds(peak, settings.max) })
     }
 }
 
@@ -128,18 +119,8 @@ mod tests {
         for now in (1000..4600).step_by(2).map(Timestamp::from_secs) {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let used = nano_cpus / 100 * (100 - percent + (seed >> 33) % (2 * percent + 1));
-            demand.add(
-                Load {
-                    least: used,
-                    most: used,
-                },
-                settings.cooldown,
-                now,
-            );
-            let target = Target {
-                nanos: settings.nano_cpus,
-                unit: "CPUs",
-            };
+            demand.add(Load { least: used, most: used }, settings.cooldown, now);
+            let target = Target { nanos: settings.nano_cpus, unit: "CPUs" };
             let decision = demand.decide(&settings, target, replicas, true, now);
             if let Some((count, _)) = decision.and_then(|it| it.change) {
                 (replicas, changes) = (count, changes + 1);

@@ -21,11 +21,7 @@ struct Reports {
 
 impl RequestRates {
     pub(super) fn add(&mut self, node: NodeId, requests: u64, elapsed: Duration, now: Timestamp) {
-        let earlier = self
-            .0
-            .remove(&node)
-            .filter(|it| !it.are_used)
-            .unwrap_or_default();
+        let earlier = self.0.remove(&node).filter(|it| !it.are_used).unwrap_or_default();
         let reports = Reports {
             requests: earlier.requests.saturating_add(requests),
             elapsed: earlier.elapsed.saturating_add(elapsed),
@@ -54,9 +50,6 @@ impl RequestRates {
         let silent = proxies.iter().find(|node| !self.0.contains_key(&node.id));
         let mut load = Load::default();
         load.add(rate, silent.map_or(rate, |_| rate.max(capacity)));
-        (
-            load,
-            silent.map(|node| format!("node {} reports no requests", node.hostname())),
-        )
+        (load, silent.map(|node| format!("node {} reports no requests", node.hostname())))
     }
 }

@@ -28,22 +28,13 @@ fn constrained(fixture: Fixture) -> Fixture {
 
 #[test]
 fn current_service_constraints_are_enforced() {
-    let tasks = || {
-        Fixture::replicated(2, 2)
-            .task(slot(1).on(1))
-            .task(slot(2).on(2))
-    };
+    let tasks = || Fixture::replicated(2, 2).task(slot(1).on(1)).task(slot(2).on(2));
     let labeled = |fixture: Fixture| {
-        fixture.node(1, |node| {
-            drop(node.spec.labels.insert("disk".into(), "ssd".into()))
-        })
+        fixture.node(1, |node| drop(node.spec.labels.insert("disk".into(), "ssd".into())))
     };
     assert_eq!(lines(&tasks()), [""; 0]);
     assert_eq!(lines(&labeled(constrained(tasks()))), ["2 is rejected"]);
-    assert_eq!(
-        lines(&constrained(tasks())),
-        ["1 is rejected", "2 is rejected"]
-    );
+    assert_eq!(lines(&constrained(tasks())), ["1 is rejected", "2 is rejected"]);
 }
 
 #[test]
@@ -98,17 +89,10 @@ fn tasks_without_reservations_are_not_rejected() {
     let fixture = reserving(Fixture::replicated(2, 1), 9_000_000_000)
         .task(slot(1))
         .service(|service| {
-            Arc::make_mut(&mut service.spec.task)
-                .resources
-                .reservations
-                .nano_cpus = 0;
+            Arc::make_mut(&mut service.spec.task).resources.reservations.nano_cpus = 0;
         })
         .task(slot(2).made(1));
-    assert_eq!(
-        lines(&fixture),
-        ["1 is rejected"],
-        "the second task reserves no CPU time"
-    );
+    assert_eq!(lines(&fixture), ["1 is rejected"], "the second task reserves no CPU time");
 }
 
 #[test]
@@ -126,20 +110,11 @@ fn only_relevant_node_changes_are_processed() {
         let mut new = Node::clone(&old);
         edit(&mut new);
         let old = Some(old.clone().into());
-        enforcer.observe(&Change {
-            old,
-            new: Some(new.into()),
-        });
+        enforcer.observe(&Change { old, new: Some(new.into()) });
         std::mem::take(&mut enforcer.dirty).len()
     };
     assert_eq!(observe(|node| node.status.message = "heartbeat".into()), 0);
-    assert_eq!(
-        observe(|node| drop(node.spec.labels.insert("a".into(), "b".into()))),
-        1
-    );
+    assert_eq!(observe(|node| drop(node.spec.labels.insert("a".into(), "b".into()))), 1);
     assert_eq!(observe(|node| node.role = types::NodeRole::Manager), 1);
-    assert_eq!(
-        observe(|node| node.description.as_mut().unwrap().resources.nano_cpus = 1),
-        1
-    );
+    assert_eq!(observe(|node| node.description.as_mut().unwrap().resources.nano_cpus = 1), 1);
 }

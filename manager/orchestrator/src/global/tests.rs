@@ -22,45 +22,23 @@ fn paused(fixture: Fixture, node: u128) -> Fixture {
 fn every_eligible_node_has_one_task() {
     let fixture = || Fixture::global(2).policy(Any, 5, 0, 0);
     let table: [(&str, Fixture, &[&str]); 13] = [
-        (
-            "new",
-            fixture(),
-            &["create n1 running", "create n2 running"],
-        ),
+        ("new", fixture(), &["create n1 running", "create n2 running"]),
         ("complete", fixture().task(on(1)).task(on(2)), &[]),
         ("joined", fixture().task(on(1)), &["create n2 running"]),
         (
             "unknown state",
-            fixture()
-                .task(on(1))
-                .node(2, |n| n.status.state = NodeState::Unknown),
+            fixture().task(on(1)).node(2, |n| n.status.state = NodeState::Unknown),
             &["create n2 running"],
         ),
-        (
-            "drained",
-            fixture().task(on(1)).task(on(2)).drained(2),
-            &["2 shutdown"],
-        ),
-        (
-            "down",
-            fixture().task(on(1)).task(on(2)).down(2),
-            &["2 shutdown"],
-        ),
+        ("drained", fixture().task(on(1)).task(on(2)).drained(2), &["2 shutdown"]),
+        ("down", fixture().task(on(1)).task(on(2)).down(2), &["2 shutdown"]),
         (
             "down, task is pending",
             fixture().task(on(1)).task(on(2).is(Pending)).down(2),
             &["2 shutdown"],
         ),
-        (
-            "gone",
-            fixture().task(on(1)).task(on(2)).task(on(9)),
-            &["3 remove"],
-        ),
-        (
-            "paused keeps",
-            paused(fixture().task(on(1)).task(on(2)), 2),
-            &[],
-        ),
+        ("gone", fixture().task(on(1)).task(on(2)).task(on(9)), &["3 remove"]),
+        ("paused keeps", paused(fixture().task(on(1)).task(on(2)), 2), &[]),
         ("paused gets none", paused(fixture().task(on(1)), 2), &[]),
         (
             "failed",
@@ -86,9 +64,7 @@ fn every_eligible_node_has_one_task() {
 #[test]
 fn completed_tasks_are_not_replaced() {
     let done = |state| {
-        Fixture::global(1)
-            .policy(OnFailure, 5, 0, 0)
-            .task(on(1).is(state).wanted(Shutdown))
+        Fixture::global(1).policy(OnFailure, 5, 0, 0).task(on(1).is(state).wanted(Shutdown))
     };
     assert_eq!(done(Complete).lines(), [""; 0]);
     assert_eq!(done(Rejected).lines(), ["create n1 running"]);
@@ -108,9 +84,7 @@ fn constraints_determine_eligible_nodes() {
         })
     };
     let label = |fixture: Fixture, node| {
-        fixture.node(node, |node| {
-            drop(node.spec.labels.insert("tier".into(), "a".into()))
-        })
+        fixture.node(node, |node| drop(node.spec.labels.insert("tier".into(), "a".into())))
     };
     assert_eq!(constrained().lines(), [""; 0]);
     assert_eq!(label(constrained(), 2).lines(), ["create n2 running"]);

@@ -7,10 +7,7 @@ use types::task::RestartCondition::{Any, None as Never};
 use crate::fixture::{Fixture, TaskOf, slot};
 
 fn job(max_concurrent: u64, total_completions: u64) -> Fixture {
-    let mode = ServiceMode::ReplicatedJob {
-        max_concurrent,
-        total_completions,
-    };
+    let mode = ServiceMode::ReplicatedJob { max_concurrent, total_completions };
     Fixture::of(mode, 2).policy(Any, 0, 2, 0)
 }
 
@@ -37,16 +34,8 @@ fn tasks_run_until_all_have_completed() {
             job(2, 5).task(slot(1).is(Complete)).task(slot(2)),
             &["1 shutdown", "create 3 running"],
         ),
-        (
-            "the last one",
-            job(2, 3).task(completed(1)).task(completed(2)),
-            &["create 3 running"],
-        ),
-        (
-            "all have completed",
-            job(2, 2).task(completed(1)).task(completed(2)),
-            &[],
-        ),
+        ("the last one", job(2, 3).task(completed(1)).task(completed(2)), &["create 3 running"]),
+        ("all have completed", job(2, 2).task(completed(1)).task(completed(2)), &[]),
         (
             "a failure is repeated",
             job(1, 2).task(slot(1).is(Failed)),
@@ -62,16 +51,8 @@ fn tasks_run_until_all_have_completed() {
             job(1, 2).task(slot(1).on(2)).down(2),
             &["1 shutdown", "create 1 running"],
         ),
-        (
-            "more at a time",
-            job(3, 5).task(slot(1)),
-            &["create 2 running", "create 3 running"],
-        ),
-        (
-            "fewer at a time",
-            job(1, 5).task(slot(1)).task(slot(2)),
-            &[],
-        ),
+        ("more at a time", job(3, 5).task(slot(1)), &["create 2 running", "create 3 running"]),
+        ("fewer at a time", job(1, 5).task(slot(1)).task(slot(2)), &[]),
     ];
     for (what, fixture, expected) in table {
         assert_eq!(fixture.lines(), expected, "{what}");
@@ -90,11 +71,7 @@ fn next_run_starts_from_the_beginning() {
         let first = job(2, 1).task(slot(1).is(state).wanted(Shutdown));
         again(first).lines()
     };
-    assert_eq!(
-        stopping(Running),
-        ["create 1 ready"],
-        "the earlier task still runs"
-    );
+    assert_eq!(stopping(Running), ["create 1 ready"], "the earlier task still runs");
     assert_eq!(stopping(Shutdown), ["create 1 running"]);
 }
 
@@ -104,27 +81,13 @@ fn global_job_runs_once_on_each_node() {
     let on = |node| slot(0).on(node);
     let done = |node| on(node).is(Complete).wanted(Shutdown);
     let table: [(&str, Fixture, &[&str]); 6] = [
-        (
-            "new",
-            fixture(),
-            &["create n1 running", "create n2 running"],
-        ),
-        (
-            "a node joined",
-            fixture().task(done(1)),
-            &["create n2 running"],
-        ),
+        ("new", fixture(), &["create n1 running", "create n2 running"]),
+        ("a node joined", fixture().task(done(1)), &["create n2 running"]),
         ("complete", fixture().task(done(1)).task(done(2)), &[]),
-        (
-            "drained",
-            fixture().task(done(1)).task(on(2)).drained(2),
-            &["2 shutdown"],
-        ),
+        ("drained", fixture().task(done(1)).task(on(2)).drained(2), &["2 shutdown"]),
         (
             "active again",
-            fixture()
-                .task(done(1))
-                .task(on(2).is(Shutdown).wanted(Shutdown)),
+            fixture().task(done(1)).task(on(2).is(Shutdown).wanted(Shutdown)),
             &["create n2 running"],
         ),
         (

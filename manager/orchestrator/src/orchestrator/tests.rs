@@ -19,10 +19,7 @@ fn settled(fixture: &Fixture) -> Orchestrator {
 fn report(task: &Task, state: TaskState) -> Change {
     let mut new = task.clone();
     new.status.state = state;
-    Change {
-        old: Some(task.clone().into()),
-        new: Some(new.into()),
-    }
+    Change { old: Some(task.clone().into()), new: Some(new.into()) }
 }
 
 #[test]
@@ -42,16 +39,11 @@ fn only_relevant_task_changes_trigger_planning() {
 
 #[test]
 fn tasks_of_removed_service_are_removed() {
-    let mut fixture = Fixture::replicated(2, 1)
-        .task(slot(1))
-        .task(slot(2))
-        .task(slot(3).wanted(Remove));
+    let mut fixture =
+        Fixture::replicated(2, 1).task(slot(1)).task(slot(2)).task(slot(3).wanted(Remove));
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
-    let removal = Action::Remove {
-        id: store::ObjectId::Service(SERVICE),
-        version: None,
-    };
+    let removal = Action::Remove { id: store::ObjectId::Service(SERVICE), version: None };
     let now = fixture.now;
     for change in fixture.apply(now, vec![removal]) {
         planner.observe(&change);
@@ -67,17 +59,10 @@ fn node_changes_affect_services_with_tasks_on_it() {
     let fixture = Fixture::replicated(1, 2).task(slot(1).on(1));
     let mut planner = settled(&fixture);
     let goes_down = |number| {
-        let old = fixture
-            .state
-            .node(NodeId::from_number(number))
-            .unwrap()
-            .clone();
+        let old = fixture.state.node(NodeId::from_number(number)).unwrap().clone();
         let mut new = Node::clone(&old);
         new.status.state = types::node::NodeState::Down;
-        Change {
-            old: Some(old.into()),
-            new: Some(new.into()),
-        }
+        Change { old: Some(old.into()), new: Some(new.into()) }
     };
     planner.observe(&goes_down(2));
     fixture.plan_with(&mut planner);
@@ -85,21 +70,8 @@ fn node_changes_affect_services_with_tasks_on_it() {
     let fixture = fixture.down(1);
     let old = Fixture::replicated(1, 2);
     let change = Change {
-        old: Some(
-            old.state
-                .node(NodeId::from_number(1))
-                .unwrap()
-                .clone()
-                .into(),
-        ),
-        new: Some(
-            fixture
-                .state
-                .node(NodeId::from_number(1))
-                .unwrap()
-                .clone()
-                .into(),
-        ),
+        old: Some(old.state.node(NodeId::from_number(1)).unwrap().clone().into()),
+        new: Some(fixture.state.node(NodeId::from_number(1)).unwrap().clone().into()),
     };
     planner.observe(&change);
     assert_eq!(
@@ -117,32 +89,17 @@ fn update_status_has_its_own_transaction() {
     planner.resync(&fixture.state);
     let plan = fixture.plan_with(&mut planner);
     assert_eq!(plan.transactions.len(), 2);
-    assert!(matches!(
-        plan.transactions[0].as_slice(),
-        [Action::Update(_)]
-    ));
-    assert!(matches!(
-        plan.transactions[1].as_slice(),
-        [Action::Create(_)]
-    ));
+    assert!(matches!(plan.transactions[0].as_slice(), [Action::Update(_)]));
+    assert!(matches!(plan.transactions[1].as_slice(), [Action::Create(_)]));
 }
 
 #[test]
 fn planning_is_idempotent() {
-    let fixture = Fixture::replicated(1, 1)
-        .task(slot(1))
-        .task(slot(2).wanted(Shutdown));
+    let fixture = Fixture::replicated(1, 1).task(slot(1)).task(slot(2).wanted(Shutdown));
     let mut planner = Orchestrator::default();
     planner.resync(&fixture.state);
-    assert_eq!(
-        fixture.plan_with(&mut planner).transactions.concat().len(),
-        1
-    );
-    assert_eq!(
-        fixture.plan_with(&mut planner).transactions.len(),
-        0,
-        "nothing changed since"
-    );
+    assert_eq!(fixture.plan_with(&mut planner).transactions.concat().len(), 1);
+    assert_eq!(fixture.plan_with(&mut planner).transactions.len(), 0, "nothing changed since");
 }
 
 #[test]
@@ -156,10 +113,7 @@ fn tasks_store_the_service_labels_that_placeholders_need() {
             service.spec.labels.insert("tier".into(), "db".into());
             Arc::make_mut(&mut service.spec.task).container.env = vec![variable.into()];
         });
-        let cluster = types::Cluster {
-            feature_level: level,
-            ..types::testing::cluster()
-        };
+        let cluster = types::Cluster { feature_level: level, ..types::testing::cluster() };
         fixture.apply(Timestamp::default(), vec![Action::Create(cluster.into())]);
         let mut planner = Orchestrator::default();
         planner.resync(&fixture.state);

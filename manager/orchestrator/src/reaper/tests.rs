@@ -14,10 +14,7 @@ use crate::fixture::{Fixture, SERVICE, TaskOf, at, slot};
 /// An active task after this number of failed ones.
 fn history(fixture: Fixture, failed: u64) -> Fixture {
     let old = |made| slot(1).is(Failed).wanted(Shutdown).made(made).reached(made);
-    (0..failed)
-        .map(old)
-        .fold(fixture, Fixture::task)
-        .task(slot(1).made(failed))
+    (0..failed).map(old).fold(fixture, Fixture::task).task(slot(1).made(failed))
 }
 
 fn limited(fixture: Fixture, limit: i64) -> Fixture {
@@ -34,41 +31,22 @@ fn deleted(fixture: &Fixture) -> Vec<String> {
 
 #[test]
 fn history_limit_includes_active_task() {
-    let table: [(i64, u64, usize); 8] = [
-        (5, 4, 0),
-        (5, 5, 1),
-        (5, 9, 5),
-        (2, 9, 8),
-        (1, 9, 9),
-        (0, 9, 9),
-        (-1, 9, 0),
-        (0, 0, 0),
-    ];
+    let table: [(i64, u64, usize); 8] =
+        [(5, 4, 0), (5, 5, 1), (5, 9, 5), (2, 9, 8), (1, 9, 9), (0, 9, 9), (-1, 9, 0), (0, 0, 0)];
     for (limit, failed, expected) in table {
         let fixture = limited(history(Fixture::replicated(1, 1), failed), limit);
         let deleted = deleted(&fixture);
         assert_eq!(deleted.len(), expected, "limit {limit}, {failed} failed");
         let oldest: Vec<_> = (1..=expected).map(|n| format!("delete {n}")).collect();
-        assert_eq!(
-            deleted, oldest,
-            "the oldest tasks are deleted, never the active one"
-        );
+        assert_eq!(deleted, oldest, "the oldest tasks are deleted, never the active one");
     }
-    assert_eq!(
-        deleted(&history(Fixture::replicated(1, 1), 6)).len(),
-        2,
-        "the default limit is 5"
-    );
+    assert_eq!(deleted(&history(Fixture::replicated(1, 1), 6)).len(), 2, "the default limit is 5");
 }
 
 #[test]
 fn history_includes_restart_attempts() {
     let fixture = Fixture::replicated(1, 1).policy(RestartCondition::Any, 5, 7, 0);
-    assert_eq!(
-        deleted(&history(fixture, 9)).len(),
-        2,
-        "8 of 10 tasks are kept"
-    );
+    assert_eq!(deleted(&history(fixture, 9)).len(), 2, "8 of 10 tasks are kept");
     let forever = Fixture::replicated(1, 1).policy(RestartCondition::Any, 5, u64::MAX, 0);
     assert_eq!(deleted(&history(forever, 9)).len(), 0);
 }
@@ -81,17 +59,9 @@ fn predecessor_is_kept_until_task_is_running() {
             slot(1).is(Failed).wanted(Shutdown).made(1),
             next.made(2),
         ];
-        limited(
-            tasks
-                .into_iter()
-                .fold(Fixture::replicated(1, 1), Fixture::task),
-            0,
-        )
+        limited(tasks.into_iter().fold(Fixture::replicated(1, 1), Fixture::task), 0)
     };
-    assert_eq!(
-        deleted(&fixture(slot(1).is(Ready).wanted(Ready))),
-        ["delete 1"]
-    );
+    assert_eq!(deleted(&fixture(slot(1).is(Ready).wanted(Ready))), ["delete 1"]);
     assert_eq!(deleted(&fixture(slot(1).is(Preparing))), ["delete 1"]);
     assert_eq!(deleted(&fixture(slot(1))), ["delete 1", "delete 2"]);
     let updating =
@@ -102,9 +72,7 @@ fn predecessor_is_kept_until_task_is_running() {
 #[test]
 fn last_task_of_completed_slot_is_kept() {
     let done = slot(1).is(Complete).wanted(Shutdown);
-    let fixture = Fixture::replicated(1, 1)
-        .task(done.clone())
-        .task(done.made(1));
+    let fixture = Fixture::replicated(1, 1).task(done.clone()).task(done.made(1));
     assert_eq!(deleted(&limited(fixture, 0)), ["delete 1"]);
 }
 
@@ -115,11 +83,7 @@ fn running_tasks_are_not_deleted() {
         .task(stopping(0))
         .task(slot(1).unassigned().wanted(Shutdown).made(1))
         .task(slot(1).made(2));
-    assert_eq!(
-        deleted(&limited(fixture, 1)),
-        ["delete 2"],
-        "it was never assigned"
-    );
+    assert_eq!(deleted(&limited(fixture, 1)), ["delete 2"], "it was never assigned");
 }
 
 #[test]
@@ -135,12 +99,7 @@ fn removed_tasks_are_deleted_after_they_end() {
     ];
     for (task, expected) in table {
         let fixture = Fixture::replicated(0, 1).task(task.wanted(Remove));
-        assert_eq!(
-            !deleted(&fixture).is_empty(),
-            expected,
-            "{:?}",
-            fixture.state.tasks().next()
-        );
+        assert_eq!(!deleted(&fixture).is_empty(), expected, "{:?}", fixture.state.tasks().next());
     }
 }
 
@@ -148,10 +107,7 @@ fn removed_tasks_are_deleted_after_they_end() {
 fn orphaned_tasks_of_removed_services_are_deleted() {
     let mut fixture = Fixture::replicated(1, 1).task(slot(1).is(Orphaned).wanted(Shutdown));
     assert_eq!(deleted(&fixture), [""; 0]);
-    let removal = Action::Remove {
-        id: ObjectId::Service(SERVICE),
-        version: None,
-    };
+    let removal = Action::Remove { id: ObjectId::Service(SERVICE), version: None };
     fixture.apply(at(0), vec![removal]);
     assert_eq!(deleted(&fixture), ["delete 1"]);
 }
@@ -160,18 +116,12 @@ fn orphaned_tasks_of_removed_services_are_deleted() {
 fn deletions_are_batched() {
     let fixture = history(Fixture::replicated(1, 1), 9);
     let mut reaper = Reaper::default();
-    let created = |task: &Arc<Task>| Change {
-        old: None,
-        new: Some(Object::Task(task.clone())),
-    };
+    let created = |task: &Arc<Task>| Change { old: None, new: Some(Object::Task(task.clone())) };
     for task in fixture.state.tasks() {
         reaper.observe(&created(task));
     }
     let plan = fixture.plan_with(&mut reaper);
-    assert_eq!(
-        (plan.transactions.len(), plan.wake_at),
-        (0, Some(fixture.now.plus(GATHER)))
-    );
+    assert_eq!((plan.transactions.len(), plan.wake_at), (0, Some(fixture.now.plus(GATHER))));
     let later = fixture.later(GATHER);
     assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 5);
 
@@ -206,10 +156,7 @@ fn last_task_with_a_container_is_kept_in_addition_to_the_limit() {
     let rejected = |made| slot(1).is(TaskState::Rejected).wanted(Shutdown).made(made);
     for (depends_on, expected) in [
         (vec![], &["delete 1", "delete 2"][..]),
-        (
-            vec![types::dependency::Dependency::default()],
-            &["delete 2"],
-        ),
+        (vec![types::dependency::Dependency::default()], &["delete 2"]),
     ] {
         let mut fixture = limited(Fixture::replicated(1, 1), 1)
             .service(|service| service.spec.depends_on = depends_on)

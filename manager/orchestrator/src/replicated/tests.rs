@@ -8,20 +8,14 @@ use types::update::{UpdateState, UpdateStatus};
 use crate::fixture::{Fixture, TaskOf, at, slot};
 
 fn with(replicas: u64, tasks: impl IntoIterator<Item = TaskOf>) -> Fixture {
-    tasks
-        .into_iter()
-        .fold(Fixture::replicated(replicas, 3), Fixture::task)
+    tasks.into_iter().fold(Fixture::replicated(replicas, 3), Fixture::task)
 }
 
 #[test]
 fn lowest_free_slot_numbers_are_used() {
     let table: [(u64, &[u64], &[&str]); 6] = [
         (0, &[], &[]),
-        (
-            3,
-            &[],
-            &["create 1 running", "create 2 running", "create 3 running"],
-        ),
+        (3, &[], &["create 1 running", "create 2 running", "create 3 running"]),
         (3, &[1, 2, 3], &[]),
         (3, &[2], &["create 1 running", "create 3 running"]),
         (4, &[1, 5], &["create 2 running", "create 3 running"]),
@@ -40,21 +34,9 @@ fn removed(replicas: u64, tasks: impl IntoIterator<Item = TaskOf>) -> Vec<String
 
 #[test]
 fn scale_down_starts_with_unassigned_tasks_and_busiest_nodes() {
-    let spread = || {
-        [
-            slot(1).on(1),
-            slot(2).on(2),
-            slot(3).on(1),
-            slot(4).on(1),
-            slot(5).on(2),
-        ]
-    };
+    let spread = || [slot(1).on(1), slot(2).on(2), slot(3).on(1), slot(4).on(1), slot(5).on(2)];
     assert_eq!(removed(4, spread()), ["4 remove"], "n1 has three tasks");
-    assert_eq!(
-        removed(3, spread()),
-        ["4 remove", "5 remove"],
-        "then the second task of each node"
-    );
+    assert_eq!(removed(3, spread()), ["4 remove", "5 remove"], "then the second task of each node");
     assert_eq!(removed(2, spread()), ["4 remove", "5 remove", "3 remove"]);
     assert_eq!(
         removed(1, spread()).last().unwrap(),
@@ -64,17 +46,8 @@ fn scale_down_starts_with_unassigned_tasks_and_busiest_nodes() {
     assert_eq!(removed(0, spread()).len(), 5);
 
     let unassigned = [slot(1).unassigned(), slot(2).on(1), slot(3).on(1)];
-    assert_eq!(
-        removed(2, unassigned),
-        ["1 remove"],
-        "slots without a node are removed first"
-    );
-    let doubled = [
-        slot(1).on(1),
-        slot(1).on(2).outdated(),
-        slot(2).on(3),
-        slot(3).on(3),
-    ];
+    assert_eq!(removed(2, unassigned), ["1 remove"], "slots without a node are removed first");
+    let doubled = [slot(1).on(1), slot(1).on(2).outdated(), slot(2).on(3), slot(3).on(3)];
     assert_eq!(
         removed(2, doubled),
         ["1 remove", "2 remove"],
@@ -121,11 +94,7 @@ fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
 
 #[test]
 fn slot_is_removed_with_its_history() {
-    let tasks = [
-        slot(1),
-        slot(2).is(Failed).wanted(Shutdown),
-        slot(2).made(1),
-    ];
+    let tasks = [slot(1), slot(2).is(Failed).wanted(Shutdown), slot(2).made(1)];
     assert_eq!(removed(1, tasks), ["2 remove", "3 remove"]);
 }
 
@@ -142,10 +111,7 @@ fn completed_slot_counts_as_filled() {
     assert_eq!(failed.task(complete().is(Failed)).lines(), [""; 0]);
     // A task that was stopped does not complete its slot, so the slot is empty.
     let stopped = Fixture::replicated(1, 1).policy(Never, 5, 0, 0);
-    assert_eq!(
-        stopped.task(complete().is(Shutdown)).lines(),
-        ["create 1 running"]
-    );
+    assert_eq!(stopped.task(complete().is(Shutdown)).lines(), ["create 1 running"]);
 }
 
 #[test]
@@ -157,10 +123,7 @@ fn empty_slots_are_filled_or_removed() {
     // A new task waits for a stopping one, but not for one that is being removed.
     let stopping = || slot(2).wanted(Shutdown);
     assert_eq!(with(2, [slot(1), stopping()]).lines(), ["create 2 ready"]);
-    assert_eq!(
-        with(2, [slot(1), stopping().wanted(Remove)]).lines(),
-        ["create 2 running"]
-    );
+    assert_eq!(with(2, [slot(1), stopping().wanted(Remove)]).lines(), ["create 2 running"]);
 }
 
 #[test]

@@ -15,37 +15,13 @@ type Edit = fn(&mut Service, &mut TaskSpec);
 fn only_relevant_changes_make_tasks_outdated() {
     let table: [(&str, Edit, bool); 13] = [
         ("nothing", |_, _| {}, false),
-        (
-            "labels of the service",
-            |s, _| drop(s.spec.labels.insert("a".into(), "b".into())),
-            false,
-        ),
-        (
-            "update settings",
-            |s, _| s.spec.update_config.parallelism = 9,
-            false,
-        ),
+        ("labels of the service", |s, _| drop(s.spec.labels.insert("a".into(), "b".into())), false),
+        ("update settings", |s, _| s.spec.update_config.parallelism = 9, false),
         ("image", |_, t| t.container.image = "new".into(), true),
-        (
-            "environment",
-            |_, t| t.container.env.push("A=B".into()),
-            true,
-        ),
-        (
-            "reservations",
-            |_, t| t.resources.reservations.nano_cpus = 1,
-            true,
-        ),
-        (
-            "restart policy",
-            |_, t| t.restart_policy.delay = Duration::ZERO,
-            true,
-        ),
-        (
-            "condition",
-            |_, t| t.restart_policy.condition = RestartCondition::None,
-            true,
-        ),
+        ("environment", |_, t| t.container.env.push("A=B".into()), true),
+        ("reservations", |_, t| t.resources.reservations.nano_cpus = 1, true),
+        ("restart policy", |_, t| t.restart_policy.delay = Duration::ZERO, true),
+        ("condition", |_, t| t.restart_policy.condition = RestartCondition::None, true),
         (
             "networks",
             |_, t| {
@@ -87,13 +63,11 @@ fn only_relevant_changes_make_tasks_outdated() {
 
 #[test]
 fn unassigned_task_is_outdated_after_placement_change() {
-    let fixture = Fixture::replicated(1, 1)
-        .task(slot(1).unassigned())
-        .service(|service| {
-            let mut task = TaskSpec::clone(&service.spec.task);
-            task.placement.constraints.push("node.hostname==n1".into());
-            service.spec.task = task.into();
-        });
+    let fixture = Fixture::replicated(1, 1).task(slot(1).unassigned()).service(|service| {
+        let mut task = TaskSpec::clone(&service.spec.task);
+        task.placement.constraints.push("node.hostname==n1".into());
+        service.spec.task = task.into();
+    });
     let (service, task, _) = parts(&fixture);
     let revision = Revision::new(service, std::iter::once(task));
     assert!(revision.is_dirty(task, || None));
@@ -111,13 +85,8 @@ fn port_changes_replace_tasks_only_if_necessary() {
     use types::network::{NetworkAttachment, PublishMode, PublishedPort};
     /// Description, requested ports, actual ports, attachments, and whether the task must be
     /// replaced.
-    type Row<'a> = (
-        &'a str,
-        &'a [PublishedPort],
-        &'a [PublishedPort],
-        &'a [NetworkAttachment],
-        bool,
-    );
+    type Row<'a> =
+        (&'a str, &'a [PublishedPort], &'a [PublishedPort], &'a [NetworkAttachment], bool);
     let port = |published, mode| PublishedPort {
         published_port: published,
         target_port: 80,

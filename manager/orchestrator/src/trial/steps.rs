@@ -21,9 +21,7 @@ fn present(trial: Trial, steps: &[Step]) -> Option<&Step> {
 /// The number of candidates. It only falls after the share.
 pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
     let step = present(trial, steps).or(steps.last());
-    let share = step
-        .map_or(0, |step| step.share.max(step.shadow))
-        .max(trial.share);
+    let share = step.map_or(0, |step| step.share.max(step.shadow)).max(trial.share);
     usize::try_from(types::trial::candidates(replicas, share)).unwrap_or(usize::MAX)
 }
 
@@ -47,10 +45,7 @@ pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: T
         return trial;
     }
     let Some(step) = present(trial, steps) else {
-        return Trial {
-            state: TrialState::Passed,
-            ..trial
-        };
+        return Trial { state: TrialState::Passed, ..trial };
     };
     if candidates.are_running
         && !lacks_requests(trial, steps, candidates)
@@ -59,15 +54,9 @@ pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: T
         return trial.advanced();
     }
     Trial {
-        state: step
-            .duration
-            .map_or(TrialState::Waiting, |_| TrialState::Running),
+        state: step.duration.map_or(TrialState::Waiting, |_| TrialState::Running),
         share: step.share,
-        requests: if is_starting {
-            RequestCounts::default()
-        } else {
-            trial.requests
-        },
+        requests: if is_starting { RequestCounts::default() } else { trial.requests },
         reached_at: if is_starting { now } else { trial.reached_at },
         ..trial
     }
@@ -80,18 +69,12 @@ pub(super) fn describe(
     candidates: &Candidates,
     service: &str,
 ) -> String {
-    let position = format!(
-        "step {}/{}",
-        usize::from(trial.passed_steps) + 1,
-        steps.len()
-    );
+    let position = format!("step {}/{}", usize::from(trial.passed_steps) + 1, steps.len());
     let tasks = match candidates.wanted {
         1 => "1 new task".to_owned(),
         count => format!("{count} new tasks"),
     };
-    let shadow = present(trial, steps)
-        .map(|step| step.shadow)
-        .filter(|it| *it > 0);
+    let shadow = present(trial, steps).map(|step| step.shadow).filter(|it| *it > 0);
     let traffic = |share: u8| shadow.map_or(format!("{share}%"), |it| format!("copies of {it}%"));
     let share = traffic(trial.share);
     let is_starting = trial.state == TrialState::Starting;

@@ -34,29 +34,19 @@ pub(crate) fn fail_because(
     let may_roll_back = view.update_config().failure_action == FailureAction::Rollback
         && view.service.phase().effect(Event::Failure) == Effect::Fail;
     let (state, message) = if view.is_rolling_back() {
-        (
-            UpdateState::RollbackPaused,
-            format!("rollback paused {cause}"),
-        )
+        (UpdateState::RollbackPaused, format!("rollback paused {cause}"))
     } else if may_roll_back {
         match usable_previous(view.state, view.service) {
             Ok(previous) => {
                 plan.service = Some(rolled_back(view, previous, cause));
                 return;
             }
-            Err(obstacle) => (
-                UpdateState::Paused,
-                format!("update paused {cause}; {obstacle}"),
-            ),
+            Err(obstacle) => (UpdateState::Paused, format!("update paused {cause}; {obstacle}")),
         }
     } else {
         (UpdateState::Paused, format!("update paused {cause}"))
     };
-    let status = UpdateStatus {
-        state,
-        message,
-        ..status.clone()
-    };
+    let status = UpdateStatus { state, message, ..status.clone() };
     let mut service = view.service.clone().with_status(Some(status));
     if let Some(rollout) = &mut service.rollout {
         let mut tasks = view.state.tasks_of_service(service.id);
@@ -68,10 +58,7 @@ pub(crate) fn fail_because(
 
 /// An automatic rollback is a deployment of its own, so that the history shows the one that failed.
 fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
-    let failed = Service {
-        previous_spec: Some(previous.clone()),
-        ..view.service.clone()
-    };
+    let failed = Service { previous_spec: Some(previous.clone()), ..view.service.clone() };
     let mut service = failed.rolled_back(previous, view.now);
     // As in Docker, no rollback returns to the spec that has failed.
     service.previous_spec = None;
@@ -97,9 +84,7 @@ pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<Servic
     let previous = service.previous_spec.clone();
     let mut previous = previous.ok_or("there is no previous spec to roll back to")?;
     if let Some(lost) = missing_content(state, &previous) {
-        return Err(format!(
-            "the previous spec needs {lost}, which no longer exists"
-        ));
+        return Err(format!("the previous spec needs {lost}, which no longer exists"));
     }
     let check = |spec: &ServiceSpec| state.check_service(service.id, spec);
     if check(&previous).is_err() {
@@ -116,9 +101,7 @@ pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<Servic
         std::sync::Arc::make_mut(&mut previous.task).placement = placement;
         problem = obstacle(&previous);
     }
-    problem.map_or(Ok(previous), |why| {
-        Err(format!("it cannot be rolled back: {why}"))
-    })
+    problem.map_or(Ok(previous), |why| Err(format!("it cannot be rolled back: {why}")))
 }
 
 /// The routes of the previous spec that the service can still have.

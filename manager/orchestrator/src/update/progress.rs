@@ -69,12 +69,7 @@ struct NewTasks<'s> {
 
 impl<'s> NewTasks<'s> {
     fn of(view: &ServiceContext<'s>, slot: &Slot<'s>, running_since: &RunningSince) -> Self {
-        let tasks = || {
-            slot.tasks
-                .iter()
-                .copied()
-                .filter(|task| !view.is_dirty(task))
-        };
+        let tasks = || slot.tasks.iter().copied().filter(|task| !view.is_dirty(task));
         let made = || tasks().filter(|task| is_made(view, task));
         let failures = || tasks().filter(|task| has_failed(view, task, running_since));
         let failed = failures().find(|task| {
@@ -140,9 +135,7 @@ impl<'s> UpdateProgress<'s> {
         }
         let is_done = |task: &Task| has_ended_on_its_own(task) && !has_ended_badly(task);
         self.is_up |= new.live.is_some_and(|task| view.runs(task))
-            || slot
-                .newest()
-                .is_some_and(|task| is_done(task) && !view.is_dirty(task));
+            || slot.newest().is_some_and(|task| is_done(task) && !view.is_dirty(task));
         // Tasks of the version that works need no monitoring, unless they are new.
         if new.is_made || view.working != Working::Spec {
             self.last_arrival = self.last_arrival.max(new.arrival);
@@ -160,10 +153,7 @@ impl<'s> UpdateProgress<'s> {
         let is_retry = new.is_retried && view.working == Working::Previous;
         // Other slots are new, and take nothing from the service while they start.
         let replaces = new.is_retried || slot.tasks.iter().any(|task| view.is_dirty(task));
-        if let Some(task) = new
-            .live
-            .filter(|task| !view.runs(task) && new.failed.is_none())
-        {
+        if let Some(task) = new.live.filter(|task| !view.runs(task) && new.failed.is_none()) {
             let is_awaited =
                 new.arrival.is_none() && (is_made(view, task) || view.working != Working::Spec);
             // A task that finds no node only holds up the update if that has taken its slot away.
@@ -200,8 +190,7 @@ impl<'s> UpdateProgress<'s> {
     /// Returns a failed task if the failure rate exceeds the limit.
     pub(super) fn failed_beyond(&self, config: &UpdateConfig) -> Option<&'s Task> {
         let slots = self.tried + self.stale.len();
-        self.first_failed
-            .filter(|_| exceeds_ratio(config, self.failures, slots))
+        self.first_failed.filter(|_| exceeds_ratio(config, self.failures, slots))
     }
 
     /// Time at which the update is complete, including monitoring. `None` while slots remain.
@@ -216,18 +205,12 @@ impl<'s> UpdateProgress<'s> {
             FailureAction::Continue => Duration::ZERO,
             FailureAction::Pause | FailureAction::Rollback => monitor(config),
         };
-        Some(
-            self.last_arrival
-                .map_or(view.now, |at| at.plus(config.delay).plus(watch)),
-        )
+        Some(self.last_arrival.map_or(view.now, |at| at.plus(config.delay).plus(watch)))
     }
 }
 
 /// True if so many failures require the failure action.
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a ratio for people, not a count"
-)]
+#[expect(clippy::cast_precision_loss, reason = "a ratio for people, not a count")]
 pub(crate) fn exceeds_ratio(config: &UpdateConfig, failures: usize, slots: usize) -> bool {
     config.failure_action != FailureAction::Continue
         && failures as f32 / slots.max(1) as f32 > config.max_failure_ratio
@@ -257,9 +240,7 @@ pub(crate) fn monitored_at(
     slot: &Slot<'_>,
     running_since: &RunningSince,
 ) -> Option<Timestamp> {
-    let task = slot
-        .live()
-        .find(|task| view.runs(task) && !view.is_dirty(task))?;
+    let task = slot.live().find(|task| view.runs(task) && !view.is_dirty(task))?;
     Some(arrived_at(task, running_since)?.plus(monitor(view.update_config())))
 }
 

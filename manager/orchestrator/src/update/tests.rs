@@ -22,12 +22,7 @@ fn updating(replicas: u64, edit: impl FnOnce(&mut UpdateConfig)) -> Fixture {
 
 fn begun(state: UpdateState) -> UpdateStatus {
     let message = "update in progress".to_owned();
-    UpdateStatus {
-        state,
-        started_at: at(10),
-        completed_at: Timestamp::default(),
-        message,
-    }
+    UpdateStatus { state, started_at: at(10), completed_at: Timestamp::default(), message }
 }
 
 fn old(number: u64) -> TaskOf {
@@ -53,11 +48,7 @@ fn update_start_is_stored_before_tasks_change() {
     let fixture = with(Fixture::replicated(2, 2), [old(1), old(2)]);
     assert_eq!(fixture.lines(), ["Updating: update in progress"]);
     let clean = with(Fixture::replicated(2, 2), [slot(1), slot(2)]);
-    assert_eq!(
-        clean.lines(),
-        [""; 0],
-        "without outdated tasks there is no update"
-    );
+    assert_eq!(clean.lines(), [""; 0], "without outdated tasks there is no update");
 }
 
 #[test]
@@ -79,11 +70,7 @@ fn slots_that_are_not_running_are_updated_first() {
 
 #[test]
 fn update_order_determines_which_task_stops() {
-    let fixture = |order| {
-        updating(1, |config| config.order = order)
-            .task(old(1))
-            .now(10)
-    };
+    let fixture = |order| updating(1, |config| config.order = order).task(old(1)).now(10);
     assert_eq!(fixture(StopFirst).lines(), ["1 shutdown", "create 1 ready"]);
     assert_eq!(fixture(StartFirst).lines(), ["create 1 running"]);
     // A completed slot has no task to stop.
@@ -91,9 +78,7 @@ fn update_order_determines_which_task_stops() {
     spec.restart_policy.condition = RestartCondition::None;
     let dead = slot(1).version(1).spec(spec).is(Failed).wanted(Shutdown);
     for order in [StopFirst, StartFirst] {
-        let fixture = updating(1, |config| config.order = order)
-            .task(dead.clone())
-            .now(10);
+        let fixture = updating(1, |config| config.order = order).task(dead.clone()).now(10);
         assert_eq!(fixture.lines(), ["create 1 running"], "{order:?}");
     }
 }
@@ -106,10 +91,7 @@ fn updated_slot_counts_until_its_task_is_running() {
         assert_eq!(fixture.lines(), [""; 0], "{state}");
     }
     let next = ["3 shutdown", "create 2 ready"];
-    assert_eq!(
-        with(updating(2, |_| {}), pair(Running)).now(12).lines(),
-        next
-    );
+    assert_eq!(with(updating(2, |_| {}), pair(Running)).now(12).lines(), next);
 }
 
 #[test]
@@ -118,10 +100,7 @@ fn next_slot_waits_for_delay() {
         let service = updating(2, |config| config.delay = Duration::from_secs(5));
         with(service, [replaced(1), new(1).reached(12), old(2)])
     };
-    assert_eq!(
-        fixture().now(16).plan(Orchestrator::default()),
-        (vec![], Some(17))
-    );
+    assert_eq!(fixture().now(16).plan(Orchestrator::default()), (vec![], Some(17)));
     assert_eq!(fixture().now(17).lines(), ["3 shutdown", "create 2 ready"]);
 }
 
@@ -134,24 +113,12 @@ fn update_completes_after_monitoring() {
     assert_eq!(default.plan(Orchestrator::default()), (vec![], Some(17)));
     assert_eq!(default.now(17).lines(), completed);
     let slow = || done(|config| config.delay = Duration::from_secs(7));
-    assert_eq!(
-        slow().now(26).lines(),
-        [""; 0],
-        "7 s delay and 8 s monitoring"
-    );
+    assert_eq!(slow().now(26).lines(), [""; 0], "7 s delay and 8 s monitoring");
     assert_eq!(slow().now(27).lines(), completed);
     let unmonitored = || done(|config| config.failure_action = FailureAction::Continue);
-    assert_eq!(
-        unmonitored().now(12).lines(),
-        completed,
-        "there is no monitoring"
-    );
+    assert_eq!(unmonitored().now(12).lines(), completed, "there is no monitoring");
     let empty = updating(1, |_| {}).task(slot(1));
-    assert_eq!(
-        empty.now(10).lines(),
-        completed,
-        "there were no outdated tasks"
-    );
+    assert_eq!(empty.now(10).lines(), completed, "there were no outdated tasks");
 }
 
 #[test]
@@ -160,14 +127,8 @@ fn update_does_not_complete_with_outdated_tasks() {
         config.order = StartFirst;
         config.failure_action = FailureAction::Continue;
     });
-    let fixture = with(
-        service,
-        [
-            old(1),
-            new(1).is(Failed).wanted(Shutdown),
-            new(1).made(20).is(Starting),
-        ],
-    );
+    let fixture =
+        with(service, [old(1), new(1).is(Failed).wanted(Shutdown), new(1).made(20).is(Starting)]);
     assert_eq!(fixture.now(30).lines(), [""; 0]);
 }
 
@@ -197,11 +158,7 @@ fn failed_task_pauses_update() {
 fn completed_task_is_a_failure_only_with_condition_any() {
     let fixture = |condition| {
         let service = updating(2, |_| {}).policy(condition, 0, 0, 0);
-        let tasks = [
-            replaced(1),
-            new(1).is(Complete).reached(12).wanted(Shutdown),
-            old(2),
-        ];
+        let tasks = [replaced(1), new(1).is(Complete).reached(12).wanted(Shutdown), old(2)];
         with(service, tasks).now(12)
     };
     for condition in [RestartCondition::None, RestartCondition::OnFailure] {
@@ -218,9 +175,7 @@ fn failure_ratio_is_respected() {
     let ratio = |ratio| failing(Failed, 12, |config| config.max_failure_ratio = ratio).lines();
     assert_eq!(ratio(0.4), [PAUSED], "one of two tasks failed");
     assert_ne!(ratio(0.5), [PAUSED]);
-    let continuing = failing(Failed, 12, |config| {
-        config.failure_action = FailureAction::Continue
-    });
+    let continuing = failing(Failed, 12, |config| config.failure_action = FailureAction::Continue);
     assert_ne!(continuing.lines(), [PAUSED]);
 }
 
@@ -234,27 +189,17 @@ fn seen(ran: u64, ended: u64) -> Vec<String> {
     let mut before = Task::clone(&after);
     before.status.state = Starting;
     let mut runs = before.clone();
-    runs.status = types::TaskStatus {
-        state: Running,
-        applied_at: at(ran),
-        ..runs.status
-    };
+    runs.status = types::TaskStatus { state: Running, applied_at: at(ran), ..runs.status };
     for (old, new) in [(before, runs.clone()), (runs, Task::clone(&after))] {
         let (old, new) = (Some(old.into()), Some(new.into()));
         store::Planner::observe(&mut planner, &store::Change { old, new });
     }
     let plan = fixture.plan_with(&mut planner);
-    let statuses = plan
-        .transactions
-        .into_iter()
-        .flatten()
-        .filter_map(|action| match action {
-            store::Action::Update(store::Object::Service(service)) => service.update_status.clone(),
-            _ => None,
-        });
-    statuses
-        .map(|status| format!("{:?}: {}", status.state, status.message))
-        .collect()
+    let statuses = plan.transactions.into_iter().flatten().filter_map(|action| match action {
+        store::Action::Update(store::Object::Service(service)) => service.update_status.clone(),
+        _ => None,
+    });
+    statuses.map(|status| format!("{:?}: {}", status.state, status.message)).collect()
 }
 
 #[test]
@@ -266,9 +211,7 @@ fn only_failures_during_monitoring_count() {
 #[test]
 fn failure_action_rollback_restores_previous_spec() {
     let roll = |edit: fn(&mut Service)| {
-        let fixture = failing(Failed, 12, |config| {
-            config.failure_action = FailureAction::Rollback
-        });
+        let fixture = failing(Failed, 12, |config| config.failure_action = FailureAction::Rollback);
         let mut planner = Orchestrator::default();
         // The edit must not change the spec, because that would start another update.
         let fixture = fixture.service(edit);
@@ -284,23 +227,12 @@ fn failure_action_rollback_restores_previous_spec() {
     let [store::Action::Update(store::Object::Service(service))] = plan[0].as_slice() else {
         panic!("the service is changed: {plan:?}");
     };
-    assert!(
-        service.spec.labels.contains_key("was"),
-        "its spec is the previous one"
-    );
+    assert!(service.spec.labels.contains_key("was"), "its spec is the previous one");
     assert_eq!(service.previous_spec, None);
     assert!(service.present_deployment().is_automatic);
     let status = service.update_status.as_ref().unwrap();
-    assert_eq!(
-        (status.state, status.started_at),
-        (UpdateState::RollbackStarted, at(12))
-    );
-    assert!(
-        status
-            .message
-            .starts_with("update rolled back due to failure"),
-        "{status:?}"
-    );
+    assert_eq!((status.state, status.started_at), (UpdateState::RollbackStarted, at(12)));
+    assert!(status.message.starts_with("update rolled back due to failure"), "{status:?}");
 
     let plan = roll(|_| {});
     let [store::Action::Update(store::Object::Service(service))] = plan[0].as_slice() else {
@@ -308,12 +240,7 @@ fn failure_action_rollback_restores_previous_spec() {
     };
     let status = service.update_status.as_ref().unwrap();
     assert_eq!(status.state, UpdateState::Paused);
-    assert!(
-        status
-            .message
-            .ends_with("there is no previous spec to roll back to"),
-        "{status:?}"
-    );
+    assert!(status.message.ends_with("there is no previous spec to roll back to"), "{status:?}");
 }
 
 #[test]
@@ -324,17 +251,10 @@ fn failed_rollback_is_paused() {
             service.previous_spec = Some(service.spec.clone());
             service.update_status = Some(begun(UpdateState::RollbackStarted));
         });
-        let tasks = [
-            replaced(1),
-            new(1).is(Failed).reached(12).wanted(Shutdown),
-            new(1).made(12),
-            old(2),
-        ];
+        let tasks =
+            [replaced(1), new(1).is(Failed).reached(12).wanted(Shutdown), new(1).made(12), old(2)];
         let lines = with(fixture, tasks).now(12).lines();
-        assert!(
-            lines[0].starts_with("RollbackPaused: rollback paused due to"),
-            "{lines:?}"
-        );
+        assert!(lines[0].starts_with("RollbackPaused: rollback paused due to"), "{lines:?}");
         assert_eq!(lines.len(), 1);
     }
 }
@@ -345,11 +265,7 @@ fn paused_update_changes_nothing() {
         let fixture =
             Fixture::replicated(2, 2).service(|service| service.update_status = Some(begun(state)));
         let fixture = with(fixture, [replaced(1), new(1), old(2)]).now(30);
-        assert_eq!(
-            fixture.plan(Orchestrator::default()),
-            (vec![], None),
-            "{state:?}"
-        );
+        assert_eq!(fixture.plan(Orchestrator::default()), (vec![], None), "{state:?}");
     }
 }
 
@@ -358,17 +274,8 @@ fn status_message_names_waiting_task() {
     let mut fixture = with(updating(1, |_| {}), [replaced(1), new(1).unassigned()]).now(12);
     assert_eq!(fixture.lines(), [""; 0]);
     let task = fixture.state.task(Fixture::task_id(2)).unwrap().clone();
-    let status = types::TaskStatus {
-        err: "no suitable node".into(),
-        ..task.status.clone()
-    };
-    fixture.apply(
-        at(12),
-        vec![store::Action::TaskStatus {
-            task: task.id,
-            status,
-        }],
-    );
+    let status = types::TaskStatus { err: "no suitable node".into(), ..task.status.clone() };
+    fixture.apply(at(12), vec![store::Action::TaskStatus { task: task.id, status }]);
     let message = "Updating: update in progress; waiting for web.1: no suitable node";
     assert_eq!(fixture.lines(), [message]);
 }
@@ -415,10 +322,7 @@ fn first_published_port_reaches_the_tasks_of_a_paused_deployment() {
     let ingress = types::Network {
         id: types::NetworkId::from_number(1),
         meta: types::Meta::default(),
-        spec: types::NetworkSpec {
-            ingress: true,
-            ..types::NetworkSpec::default()
-        },
+        spec: types::NetworkSpec { ingress: true, ..types::NetworkSpec::default() },
         subnets: vec![],
     };
     let mut fixture = Fixture::replicated(2, 2);

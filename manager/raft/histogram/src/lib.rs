@@ -50,10 +50,7 @@ impl<T> Histogram<T> {
     /// Creates an empty histogram.
     #[must_use]
     pub fn new() -> Self {
-        Self {
-            counts: [0; BUCKETS],
-            slots: PhantomData,
-        }
+        Self { counts: [0; BUCKETS], slots: PhantomData }
     }
 
     pub fn record(&mut self, value: u64) {
@@ -114,17 +111,8 @@ impl<T> fmt::Debug for Histogram<T> {
 
 impl fmt::Display for PercentileStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            samples,
-            p50,
-            p90,
-            p99,
-            ..
-        } = self;
-        write!(
-            f,
-            "[samples: {samples}, P50: {p50}, P90: {p90}, P99: {p99}]"
-        )
+        let Self { samples, p50, p90, p99, .. } = self;
+        write!(f, "[samples: {samples}, P50: {p50}, P90: {p90}, P99: {p99}]")
     }
 }
 

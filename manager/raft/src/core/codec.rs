@@ -29,18 +29,11 @@ fn required<T>(field: Option<T>, name: &str) -> Result<T, Malformed> {
 }
 
 pub(crate) fn log_id_to(id: &LogId) -> pb::LogId {
-    pb::LogId {
-        term: id.leader_id.term,
-        leader: id.leader_id.node_id,
-        index: id.index,
-    }
+    pb::LogId { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }
 }
 
 pub(crate) fn log_id_from(id: pb::LogId) -> LogId {
-    LogId {
-        leader_id: LeaderId::new(id.term, id.leader),
-        index: id.index,
-    }
+    LogId { leader_id: LeaderId::new(id.term, id.leader), index: id.index }
 }
 
 pub(crate) fn vote_to(vote: &Vote) -> pb::Vote {
@@ -52,10 +45,7 @@ pub(crate) fn vote_to(vote: &Vote) -> pb::Vote {
 }
 
 pub(crate) fn vote_from(vote: pb::Vote) -> Vote {
-    Vote {
-        leader_id: LeaderId::new(vote.term, vote.candidate),
-        committed: vote.committed,
-    }
+    Vote { leader_id: LeaderId::new(vote.term, vote.candidate), committed: vote.committed }
 }
 
 pub(crate) fn required_vote(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
@@ -67,16 +57,11 @@ pub(crate) fn membership_to(membership: &Membership) -> pb::Membership {
         voters: membership
             .get_joint_config()
             .iter()
-            .map(|set| pb::VoterSet {
-                ids: set.iter().copied().collect(),
-            })
+            .map(|set| pb::VoterSet { ids: set.iter().copied().collect() })
             .collect(),
         members: membership
             .nodes()
-            .map(|(id, node)| pb::Member {
-                id: *id,
-                addr: node.addr.clone(),
-            })
+            .map(|(id, node)| pb::Member { id: *id, addr: node.addr.clone() })
             .collect(),
     }
 }
@@ -86,16 +71,10 @@ pub(crate) fn membership_from(membership: pb::Membership) -> Result<Membership, 
     if membership.voters.is_empty() && membership.members.is_empty() {
         return Ok(Membership::default());
     }
-    let voters: Vec<BTreeSet<u64>> = membership
-        .voters
-        .into_iter()
-        .map(|set| set.ids.into_iter().collect())
-        .collect();
-    let members: BTreeMap<u64, BasicNode> = membership
-        .members
-        .into_iter()
-        .map(|m| (m.id, BasicNode::new(m.addr)))
-        .collect();
+    let voters: Vec<BTreeSet<u64>> =
+        membership.voters.into_iter().map(|set| set.ids.into_iter().collect()).collect();
+    let members: BTreeMap<u64, BasicNode> =
+        membership.members.into_iter().map(|m| (m.id, BasicNode::new(m.addr))).collect();
     Membership::new(voters, members).map_err(|e| Malformed(e.to_string()))
 }
 
@@ -111,10 +90,7 @@ pub(crate) fn stored_membership_from(
 ) -> Result<StoredMembership, Malformed> {
     let stored = required(stored, "membership")?;
     let membership = membership_from(required(stored.membership, "membership")?)?;
-    Ok(StoredMembership::new(
-        stored.log_id.map(log_id_from),
-        membership,
-    ))
+    Ok(StoredMembership::new(stored.log_id.map(log_id_from), membership))
 }
 
 pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
@@ -123,10 +99,7 @@ pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
         EntryPayload::Normal(command) => Some(pb::entry::Payload::Data(command.0.to_vec())),
         EntryPayload::Membership(m) => Some(pb::entry::Payload::Membership(membership_to(m))),
     };
-    pb::Entry {
-        log_id: Some(log_id_to(&entry.log_id)),
-        payload,
-    }
+    pb::Entry { log_id: Some(log_id_to(&entry.log_id)), payload }
 }
 
 pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
@@ -180,9 +153,8 @@ mod tests {
     #[test]
     fn entries_roundtrip() {
         let voters = vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])];
-        let members: BTreeMap<u64, BasicNode> = [1, 2, 3, 4]
-            .map(|id| (id, BasicNode::new(format!("10.0.0.{id}:2377"))))
-            .into();
+        let members: BTreeMap<u64, BasicNode> =
+            [1, 2, 3, 4].map(|id| (id, BasicNode::new(format!("10.0.0.{id}:2377")))).into();
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Normal(Command(vec![1, 2, 3].into())),
@@ -191,23 +163,15 @@ mod tests {
             EntryPayload::Membership(Membership::default()),
         ];
         for (index, payload) in (7..).zip(payloads) {
-            let entry = Entry {
-                log_id: LogId {
-                    leader_id: LeaderId::new(3, 2),
-                    index,
-                },
-                payload,
-            };
+            let entry = Entry { log_id: LogId { leader_id: LeaderId::new(3, 2), index }, payload };
             assert_eq!(entry_from(entry_to(&entry)).unwrap(), entry);
         }
     }
 
     #[test]
     fn voter_without_address_is_rejected() {
-        let membership = pb::Membership {
-            voters: vec![pb::VoterSet { ids: vec![1] }],
-            members: vec![],
-        };
+        let membership =
+            pb::Membership { voters: vec![pb::VoterSet { ids: vec![1] }], members: vec![] };
         assert!(membership_from(membership).is_err());
         assert!(entry_from(pb::Entry::default()).is_err());
         assert!(required_vote(None).is_err());

@@ -52,11 +52,7 @@ impl Unanswered {
     fn push(&self, reply: oneshot::Sender<Response>) {
         let mut all = self.lock();
         let is_measured = all.iter().all(|sent| !sent.is_measured);
-        all.push_back(Sent {
-            at: Instant::now(),
-            is_measured,
-            reply,
-        });
+        all.push_back(Sent { at: Instant::now(), is_measured, reply });
     }
 }
 

@@ -51,10 +51,7 @@ impl LogStore {
             let entry = codec::entry_from(entry)?;
             cache.entries.insert(entry.log_id.index, entry);
         }
-        Ok(Self {
-            cache: Arc::new(Mutex::new(cache)),
-            wal,
-        })
+        Ok(Self { cache: Arc::new(Mutex::new(cache)), wal })
     }
 
     fn lock(&self) -> MutexGuard<'_, Cache> {
@@ -71,11 +68,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        Ok(lock(&self.cache)
-            .entries
-            .range(range)
-            .map(|(_, e)| e.clone())
-            .collect())
+        Ok(lock(&self.cache).entries.range(range).map(|(_, e)| e.clone()).collect())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -86,13 +79,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
             first || bytes <= READ_BYTES_MAX
         };
         let cache = lock(&self.cache);
-        Ok(cache
-            .entries
-            .range(start..end)
-            .map(|(_, e)| e)
-            .take_while(fits)
-            .cloned()
-            .collect())
+        Ok(cache.entries.range(start..end).map(|(_, e)| e).take_while(fits).cloned().collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -112,27 +99,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let cache = self.lock();
-        let last = cache
-            .entries
-            .last_key_value()
-            .map(|(_, entry)| entry.log_id);
-        Ok(LogState {
-            last_purged_log_id: cache.purged,
-            last_log_id: last.or(cache.purged),
-        })
+        let last = cache.entries.last_key_value().map(|(_, entry)| entry.log_id);
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: last.or(cache.purged) })
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
-        LogReader {
-            cache: Arc::clone(&self.cache),
-        }
+        LogReader { cache: Arc::clone(&self.cache) }
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let encoded = codec::vote_to(vote).encode_to_vec();
-        self.wal
-            .run(|done| wal::Command::Vote(encoded, done))
-            .await?;
+        self.wal.run(|done| wal::Command::Vote(encoded, done)).await?;
         self.lock().vote = Some(*vote);
         Ok(())
     }
@@ -172,9 +149,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index + 1);
         drop(self.lock().entries.split_off(&from));
-        self.wal
-            .run(|done| wal::Command::Truncate(from, done))
-            .await
+        self.wal.run(|done| wal::Command::Truncate(from, done)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
@@ -184,8 +159,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             cache.purged = cache.purged.max(Some(upto));
         }
         let encoded = codec::log_id_to(&upto).encode_to_vec();
-        self.wal
-            .send(wal::Command::Purge(upto.index, encoded))
-            .await
+        self.wal.send(wal::Command::Purge(upto.index, encoded)).await
     }
 }

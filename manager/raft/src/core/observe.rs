@@ -50,10 +50,7 @@ impl Core {
             last_log: metrics.last_log_index.unwrap_or(0),
             voters: membership.voter_ids().collect(),
             is_changing: membership.get_joint_config().len() > 1,
-            addrs: membership
-                .nodes()
-                .map(|(id, node)| (*id, node.addr.clone()))
-                .collect(),
+            addrs: membership.nodes().map(|(id, node)| (*id, node.addr.clone())).collect(),
             quorum_age: metrics.last_quorum_acked.map(|at| clock.since(*at)),
             ages: metrics
                 .heartbeat
@@ -88,9 +85,8 @@ impl Core {
         status.timeout_factor = self.shared.timeouts.factor();
         status.last_applied = status.last_applied.max(*self.shared.applied().borrow());
         if self.shared.has_ended() && status.condition == MemberState::Running {
-            status.condition = MemberState::Failed {
-                reason: "consensus has ended unexpectedly".to_owned(),
-            };
+            status.condition =
+                MemberState::Failed { reason: "consensus has ended unexpectedly".to_owned() };
             status.is_leader = false;
         }
         if *self.shared.evicted().borrow() && status.condition == MemberState::Running {
@@ -152,9 +148,7 @@ fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -
     let leader = if observed.leads {
         is_leader.then_some(me)
     } else {
-        observed
-            .current_leader
-            .filter(|leader| *leader != me && has_contact(*leader))
+        observed.current_leader.filter(|leader| *leader != me && has_contact(*leader))
     };
     let reachable = |id: u64| {
         if id == me {
@@ -186,9 +180,7 @@ fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -
         condition: match &observed.failure {
             None => MemberState::Running,
             Some(reason) if reason == "raft stopped" => MemberState::Stopped,
-            Some(reason) => MemberState::Failed {
-                reason: reason.clone(),
-            },
+            Some(reason) => MemberState::Failed { reason: reason.clone() },
         },
     }
 }
@@ -253,17 +245,10 @@ mod tests {
     #[test]
     fn leader_reports_reachable_members() {
         let seen = |status: Status| -> Vec<(u64, bool, bool)> {
-            status
-                .members
-                .iter()
-                .map(|m| (m.id, m.voter, m.reachable))
-                .collect()
+            status.members.iter().map(|m| (m.id, m.voter, m.reachable)).collect()
         };
         let leader = status(&three(true), CONTACT, |_| false);
-        assert_eq!(
-            seen(leader),
-            [(1, true, true), (2, true, true), (3, false, false)]
-        );
+        assert_eq!(seen(leader), [(1, true, true), (2, true, true), (3, false, false)]);
         let mut follower = three(false);
         follower.lost_by_leader = BTreeSet::from([3]);
         follower.lost = BTreeSet::from([2]);
@@ -285,11 +270,6 @@ mod tests {
         observed.failure = Some("disk full".to_owned());
         let status = status(&observed, CONTACT, |_| false);
         assert!(!status.is_leader);
-        assert_eq!(
-            status.condition,
-            MemberState::Failed {
-                reason: "disk full".to_owned()
-            }
-        );
+        assert_eq!(status.condition, MemberState::Failed { reason: "disk full".to_owned() });
     }
 }

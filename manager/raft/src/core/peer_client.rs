@@ -55,11 +55,7 @@ pub(crate) struct PeerFactory {
 
 impl PeerFactory {
     pub(crate) fn new(peers: Peers, snapshots: SnapshotFile, shared: Arc<SharedState>) -> Self {
-        Self {
-            peers,
-            snapshots,
-            shared,
-        }
+        Self { peers, snapshots, shared }
     }
 
     fn link(&self, target: u64, node: &BasicNode, heartbeats: bool) -> PeerClient {
@@ -113,15 +109,11 @@ impl PeerClient {
         let addr = self.addr();
         match outcome {
             Ok(response) => {
-                self.shared
-                    .outages
-                    .record_response(self.target, &addr, lane);
+                self.shared.outages.record_response(self.target, &addr, lane);
                 Ok(response)
             }
             Err(error) => {
-                self.shared
-                    .outages
-                    .record_failure(self.target, &addr, lane, &error);
+                self.shared.outages.record_failure(self.target, &addr, lane, &error);
                 Err(self.rpc_error(action, error))
             }
         }
@@ -183,10 +175,7 @@ impl PeerClient {
         let waited = self.shared.timeouts.scaled(option.soft_ttl());
         let response = match tokio::time::timeout(waited, response).await {
             Ok(Ok(response)) => response,
-            Ok(Err(_)) | Err(_) => Err(CallError::Timeout {
-                addr: self.addr(),
-                waited,
-            }),
+            Ok(Err(_)) | Err(_) => Err(CallError::Timeout { addr: self.addr(), waited }),
         };
         let response = self.outcome(RPCTypes::Vote, Lane::Control, response)?;
         let vote = codec::required_vote(response.vote).map_err(|e| Self::malformed(&e))?;
@@ -200,12 +189,7 @@ impl PeerClient {
         timeout: Duration,
     ) -> RpcResult<StreamAppendResult<TypeConfig>> {
         let mut request = codec::append_to(self.target, rpc);
-        request.unreachable = self
-            .shared
-            .outages
-            .unreachable(Instant::now())
-            .into_iter()
-            .collect();
+        request.unreachable = self.shared.outages.unreachable(Instant::now()).into_iter().collect();
         request.timeout_factor = self.shared.timeouts.factor();
         let (addr, waited) = (self.addr(), self.shared.timeouts.scaled(timeout));
         let stream = self.stream.take_if(|it| it.is_usable(&addr, &self.shared));
@@ -298,10 +282,8 @@ impl PeerClient {
             let (unanswered, addr) = (Arc::clone(&unanswered), addr.clone());
             async move {
                 let mut responses = responses?;
-                let result = link
-                    .next_response(&addr, &mut responses, &unanswered)
-                    .await
-                    .transpose()?;
+                let result =
+                    link.next_response(&addr, &mut responses, &unanswered).await.transpose()?;
                 // After a mismatch openraft restarts from another entry.
                 let goes_on = matches!(result, Ok(Ok(_)));
                 Some((result, goes_on.then_some(responses)))
@@ -341,10 +323,7 @@ impl PeerClient {
             let is_waiting = unanswered.load(Ordering::Relaxed) > 0;
             if is_waiting && was_waiting {
                 self.peers.forget(addr, Lane::Entries);
-                return Err(CallError::Timeout {
-                    addr: addr.to_owned(),
-                    waited,
-                });
+                return Err(CallError::Timeout { addr: addr.to_owned(), waited });
             }
             was_waiting = is_waiting;
         }
@@ -443,9 +422,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
             return Ok(Ok(()));
         }
         // openraft only logs the rejection, so its kind does not matter here.
-        Err(RPCError::Network(NetworkError::from_string(
-            response.refusal,
-        )))
+        Err(RPCError::Network(NetworkError::from_string(response.refusal)))
     }
 }
 
@@ -455,16 +432,12 @@ fn chunks(
     state: Arc<Vec<u8>>,
 ) -> impl Stream<Item = pb::SnapshotChunk> + Send + 'static {
     use pb::snapshot_chunk::Part;
-    let header = pb::SnapshotChunk {
-        part: Some(Part::Request(request)),
-    };
+    let header = pb::SnapshotChunk { part: Some(Part::Request(request)) };
     let pieces = state.len().div_ceil(CHUNK_BYTES);
     let data = futures::stream::iter(0..pieces).map(move |piece| {
         let start = piece * CHUNK_BYTES;
         let end = (start + CHUNK_BYTES).min(state.len());
-        pb::SnapshotChunk {
-            part: Some(Part::Data(state[start..end].to_vec())),
-        }
+        pb::SnapshotChunk { part: Some(Part::Data(state[start..end].to_vec())) }
     });
     futures::stream::once(async { header }).chain(data)
 }

@@ -30,9 +30,7 @@ impl Core {
     fn admit(&self, to: u64, from: Option<pb::Vote>) -> Result<(), Status> {
         let me = self.shared.member_id();
         if to != me {
-            return Err(Status::failed_precondition(format!(
-                "this is member {me:x}, not {to:x}"
-            )));
+            return Err(Status::failed_precondition(format!("this is member {me:x}, not {to:x}")));
         }
         if from.is_some_and(|vote| self.shared.is_removed(vote.candidate)) {
             return Err(removed_status());
@@ -64,13 +62,10 @@ impl Core {
             // An invalid request ends the stream; the leader opens another one.
             .take_while(|request| std::future::ready(request.is_some()))
             .filter_map(std::future::ready);
-        let responses = self
-            .raft
-            .stream_append(input)
-            .map(|response| match response {
-                Ok(result) => Ok(append_response(result)),
-                Err(fatal) => Err(Status::unavailable(fatal.to_string())),
-            });
+        let responses = self.raft.stream_append(input).map(|response| match response {
+            Ok(result) => Ok(append_response(result)),
+            Err(fatal) => Err(Status::unavailable(fatal.to_string())),
+        });
         Ok(Box::pin(responses))
     }
 
@@ -104,11 +99,7 @@ impl Core {
             request.last_log_id.map(codec::log_id_from),
         );
         rpc.leadership_transfer = request.leadership_transfer;
-        let response = if pre {
-            self.raft.pre_vote(rpc).await
-        } else {
-            self.raft.vote(rpc).await
-        };
+        let response = if pre { self.raft.pre_vote(rpc).await } else { self.raft.vote(rpc).await };
         let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(pb::VoteResponse {
             vote: Some(codec::vote_to(&response.vote)),
@@ -122,9 +113,8 @@ impl Core {
         mut chunks: tonic::Streaming<pb::SnapshotChunk>,
     ) -> Result<pb::InstallSnapshotResponse, Status> {
         use pb::snapshot_chunk::Part;
-        let Some(pb::SnapshotChunk {
-            part: Some(Part::Request(request)),
-        }) = chunks.message().await?
+        let Some(pb::SnapshotChunk { part: Some(Part::Request(request)) }) =
+            chunks.message().await?
         else {
             return Err(Status::invalid_argument(
                 "the first message of a snapshot must be its header",
@@ -132,9 +122,8 @@ impl Core {
         };
         self.admit(request.to, request.vote)?;
         let vote = codec::required_vote(request.vote)?;
-        let header = request
-            .header
-            .ok_or_else(|| Status::invalid_argument("the header is missing"))?;
+        let header =
+            request.header.ok_or_else(|| Status::invalid_argument("the header is missing"))?;
         let meta = codec::meta_from(&header)?;
         if header.size_bytes > STATE_BYTES_MAX {
             return Err(Status::resource_exhausted("the state is too large"));
@@ -150,24 +139,18 @@ impl Core {
                 return Err(Status::invalid_argument("more data than announced"));
             }
             state.extend_from_slice(&data);
-            self.shared
-                .record_leader_contact(vote.leader_id.node_id, Instant::now());
+            self.shared.record_leader_contact(vote.leader_id.node_id, Instant::now());
         }
         if state.len() != size {
             return Err(Status::invalid_argument("less data than announced"));
         }
-        let snapshot = openraft::Snapshot {
-            meta,
-            snapshot: Snapshot::in_memory(header, state),
-        };
+        let snapshot = openraft::Snapshot { meta, snapshot: Snapshot::in_memory(header, state) };
         let response = self
             .raft
             .install_full_snapshot(vote, snapshot)
             .await
             .map_err(|e| Status::unavailable(e.to_string()))?;
-        Ok(pb::InstallSnapshotResponse {
-            vote: Some(codec::vote_to(&response.vote)),
-        })
+        Ok(pb::InstallSnapshotResponse { vote: Some(codec::vote_to(&response.vote)) })
     }
 
     pub(crate) async fn serve_transfer(
@@ -207,24 +190,16 @@ fn append_from(
         vote,
         prev_log_id: request.prev.map(codec::log_id_from),
         leader_commit: request.leader_commit.map(codec::log_id_from),
-        entries: request
-            .entries
-            .into_iter()
-            .map(codec::entry_from)
-            .collect::<Result<_, _>>()?,
+        entries: request.entries.into_iter().map(codec::entry_from).collect::<Result<_, _>>()?,
     })
 }
 
 fn append_response(result: StreamAppendResult<TypeConfig>) -> pb::AppendEntriesResponse {
     use pb::append_entries_response::Outcome;
     let outcome = match result {
-        Ok(last) => Outcome::Matched(pb::Matched {
-            last: last.as_ref().map(codec::log_id_to),
-        }),
+        Ok(last) => Outcome::Matched(pb::Matched { last: last.as_ref().map(codec::log_id_to) }),
         Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(codec::log_id_to(&id)),
         Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(codec::vote_to(&vote)),
     };
-    pb::AppendEntriesResponse {
-        outcome: Some(outcome),
-    }
+    pb::AppendEntriesResponse { outcome: Some(outcome) }
 }

@@ -102,30 +102,19 @@ impl SharedState {
 
     /// Records the removal of this member.
     pub(crate) fn evict(&self) {
-        let newly = self
-            .evicted
-            .send_if_modified(|evicted| !std::mem::replace(evicted, true));
+        let newly = self.evicted.send_if_modified(|evicted| !std::mem::replace(evicted, true));
         if newly {
-            tracing::warn!(
-                member = self.member_id,
-                "this member was removed from the Raft group"
-            );
+            tracing::warn!(member = self.member_id, "this member was removed from the Raft group");
         }
     }
 
     /// Whether `id` was removed. Its messages are rejected with this reason.
     pub(crate) fn is_removed(&self, id: u64) -> bool {
-        self.removed
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(&id)
+        self.removed.read().unwrap_or_else(PoisonError::into_inner).contains(&id)
     }
 
     pub(crate) fn set_removed(&self, removed: &BTreeSet<u64>) {
-        self.removed
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone_from(removed);
+        self.removed.write().unwrap_or_else(PoisonError::into_inner).clone_from(removed);
         if removed.contains(&self.member_id) {
             self.evict();
         }
@@ -133,11 +122,7 @@ impl SharedState {
 
     /// Last known address of member `id`.
     pub(crate) fn addr(&self, id: u64) -> Option<String> {
-        self.addrs
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&id)
-            .cloned()
+        self.addrs.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
     }
 
     /// Records the address of member `id`. openraft keeps using the first address of a member.
@@ -150,19 +135,13 @@ impl SharedState {
 
     /// Records a heartbeat of a leader.
     pub(crate) fn record_leader_contact(&self, leader: u64, now: Instant) {
-        let mut contact = self
-            .leader_contact
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut contact = self.leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
         *contact = Some((leader, now));
     }
 
     /// Time of the last heartbeat, if it came from `leader`.
     pub(crate) fn leader_contact(&self, leader: u64) -> Option<Instant> {
-        let contact = self
-            .leader_contact
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let contact = self.leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
         contact.and_then(|(id, at)| (id == leader).then_some(at))
     }
 
@@ -181,10 +160,7 @@ impl SharedState {
 
     /// Records the members that do not respond to the leader.
     pub(crate) fn set_lost_by_leader(&self, members: Vec<u64>) {
-        let mut lost = self
-            .lost_by_leader
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.lost_by_leader.lock().unwrap_or_else(PoisonError::into_inner);
         *lost = members.into_iter().collect();
     }
 
@@ -200,10 +176,7 @@ impl SharedState {
     }
 
     pub(crate) fn take_fault(&self) -> Option<Error> {
-        self.fault
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.fault.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Counts an applied entry of `bytes`. Requests a snapshot after `entries_max` entries, or as soon

@@ -52,11 +52,7 @@ impl StateMachineAdapter {
     /// A member was removed permanently.
     fn follow_membership(&mut self, log_id: LogId, membership: Membership) {
         let stays = |id: &u64| membership.get_node(id).is_some();
-        let gone = self
-            .membership
-            .nodes()
-            .map(|(id, _)| *id)
-            .filter(|id| !stays(id));
+        let gone = self.membership.nodes().map(|(id, _)| *id).filter(|id| !stays(id));
         let before = self.removed.len();
         self.removed.extend(gone);
         if self.removed.len() > before {
@@ -93,11 +89,9 @@ impl StateMachineAdapter {
             }
             Ok(())
         };
-        tokio::task::spawn_blocking(restore)
-            .await
-            .map_err(|e| Error::Failed {
-                reason: format!("failed to restore a snapshot: {e}"),
-            })??;
+        tokio::task::spawn_blocking(restore).await.map_err(|e| Error::Failed {
+            reason: format!("failed to restore a snapshot: {e}"),
+        })??;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.removed = header.removed.iter().copied().collect();
@@ -124,8 +118,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             let (entry, responder) = item?;
             let log_id = entry.log_id;
             assert!(
-                self.last_applied
-                    .is_none_or(|last| last.index < log_id.index),
+                self.last_applied.is_none_or(|last| last.index < log_id.index),
                 "entries are applied once and in order"
             );
             let response = match entry.payload {
@@ -134,9 +127,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
                     let response = self.app.apply(log_id.index, &command.0);
                     let response = response.map_err(|error| {
                         let reason = error.to_string();
-                        self.shared.set_fault(Error::Failed {
-                            reason: reason.clone(),
-                        });
+                        self.shared.set_fault(Error::Failed { reason: reason.clone() });
                         io::Error::other(reason)
                     })?;
                     let interval = self.app.snapshot_interval();
@@ -185,10 +176,7 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             return Ok(None);
         };
         let meta = codec::meta_from(&image.header).map_err(io::Error::other)?;
-        Ok(Some(openraft::Snapshot {
-            meta,
-            snapshot: image,
-        }))
+        Ok(Some(openraft::Snapshot { meta, snapshot: image }))
     }
 }
 
@@ -205,11 +193,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<SmSnapshot> {
-        let encode = self
-            .encode
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let encode = self.encode.lock().unwrap_or_else(PoisonError::into_inner).take();
         let encode =
             encode.ok_or_else(|| io::Error::other("the snapshot has already been built"))?;
         let header = pb::SnapshotHeader {
@@ -218,9 +202,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             removed: self.removed.iter().copied().collect(),
             size_bytes: 0,
         };
-        let state = tokio::task::spawn_blocking(encode)
-            .await
-            .map_err(io::Error::other)?;
+        let state = tokio::task::spawn_blocking(encode).await.map_err(io::Error::other)?;
         let snapshots = self.snapshots.clone();
         snapshots.wait_for_room(state.len()).await;
         let image = tokio::task::spawn_blocking(move || snapshots.write(header, state))
@@ -228,9 +210,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             .map_err(io::Error::other)?
             .map_err(io::Error::other)?;
         let meta = codec::meta_from(&image.header).map_err(io::Error::other)?;
-        Ok(openraft::Snapshot {
-            meta,
-            snapshot: image,
-        })
+        Ok(openraft::Snapshot { meta, snapshot: image })
     }
 }

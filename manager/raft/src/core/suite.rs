@@ -49,11 +49,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, tempfile::TempDir> 
         let snapshots = SnapshotFile::open(dir.path(), keyring).unwrap();
         let options = Options::new(dir.path().to_owned(), 1, DataKey::new([1; 32]));
         let shared = Arc::new(SharedState::new(1, &options));
-        Ok((
-            dir,
-            store,
-            StateMachineAdapter::new(Arc::new(Nothing), snapshots, shared, u64::MAX),
-        ))
+        Ok((dir, store, StateMachineAdapter::new(Arc::new(Nothing), snapshots, shared, u64::MAX)))
     }
 }
 

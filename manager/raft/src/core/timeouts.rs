@@ -183,8 +183,7 @@ impl Timeouts {
     pub(crate) fn has_contact(&self, member: u64) -> bool {
         let state = self.state();
         let at = state.members.get(&member).map(|contact| contact.last_at);
-        at.max(state.paused_at)
-            .is_some_and(|at| at.elapsed() <= self.contact())
+        at.max(state.paused_at).is_some_and(|at| at.elapsed() <= self.contact())
     }
 
     /// A response must arrive before the next heartbeat. The factor falls in steps, because followers take a
@@ -236,25 +235,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn factor_follows_the_round_trips() {
-        type Case = (
-            &'static str,
-            bool,
-            Option<u32>,
-            &'static [(usize, u64)],
-            u32,
-        );
+        type Case = (&'static str, bool, Option<u32>, &'static [(usize, u64)], u32);
         let cases: [Case; 11] = [
             ("LAN", true, Some(1), &[(50, 60)], 1),
             ("stored", true, Some(6), &[], 6),
             ("far", true, Some(1), &[(50, 1), (4, 500)], 8),
             ("outliers", true, Some(1), &[(50, 1), (3, 5000)], 1),
-            (
-                "lossy",
-                true,
-                Some(4),
-                &[(1, 200), (30, 1), (1, 200), (30, 1)],
-                4,
-            ),
+            ("lossy", true, Some(4), &[(1, 200), (30, 1), (1, 200), (30, 1)], 4),
             ("limit", true, Some(1), &[(4, 60_000)], FACTOR_MAX),
             ("a little faster", true, Some(1), &[(4, 500), (99, 300)], 8),
             ("fast again", true, Some(1), &[(4, 500), (99, 1)], 1),
@@ -274,30 +261,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_steady_members_get_fewer_heartbeats() {
-        type Case = (
-            &'static str,
-            &'static [(usize, u64)],
-            Option<fn(&Timeouts)>,
-            u64,
-        );
+        type Case = (&'static str, &'static [(usize, u64)], Option<fn(&Timeouts)>, u64);
         let cases: [Case; 7] = [
             ("LAN", &[(20, 1)], None, 200),
             ("new member", &[(5, 1)], None, 100),
             ("distant", &[(20, 40)], None, 100),
             ("lossy", &[(20, 1), (4, 50), (20, 1)], None, 100),
             ("slow", &[(20, 500)], None, 800),
-            (
-                "overloaded leader",
-                &[(20, 1)],
-                Some(Timeouts::record_pause),
-                100,
-            ),
-            (
-                "lost heartbeat",
-                &[(20, 1)],
-                Some(Timeouts::record_miss),
-                100,
-            ),
+            ("overloaded leader", &[(20, 1)], Some(Timeouts::record_pause), 100),
+            ("lost heartbeat", &[(20, 1)], Some(Timeouts::record_miss), 100),
         ];
         for (name, measured, trouble, millis) in cases {
             let timeouts = timeouts(true, Some(1));
@@ -307,11 +279,7 @@ mod tests {
             if let Some(record) = trouble {
                 record(&timeouts);
             }
-            assert_eq!(
-                timeouts.idle_heartbeat(),
-                Duration::from_millis(millis),
-                "{name}"
-            );
+            assert_eq!(timeouts.idle_heartbeat(), Duration::from_millis(millis), "{name}");
         }
     }
 

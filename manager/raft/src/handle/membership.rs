@@ -44,9 +44,7 @@ impl Raft {
     pub async fn complete_change(&self) -> Result<(), Error> {
         let timeout = Duration::from_millis(self.inner.options.proposal_timeout_ms);
         let deadline = Instant::now() + timeout;
-        self.inner
-            .change(MembershipChange::Complete, deadline)
-            .await
+        self.inner.change(MembershipChange::Complete, deadline).await
     }
 
     /// Whether member `id` was removed. It can never return.
@@ -136,26 +134,19 @@ impl Inner {
             Addition::Readdress { promote } => {
                 // Immediately, because the group may need its vote to commit the change.
                 self.shared.set_addr(id, addr);
-                let change = MembershipChange::Readdress {
-                    id,
-                    addr: addr.to_owned(),
-                };
+                let change = MembershipChange::Readdress { id, addr: addr.to_owned() };
                 self.change(change, deadline).await?;
                 promote
             }
             Addition::Learner => {
-                let change = MembershipChange::AddLearner {
-                    id,
-                    addr: addr.to_owned(),
-                };
+                let change = MembershipChange::AddLearner { id, addr: addr.to_owned() };
                 self.change(change, deadline).await?;
                 true
             }
         };
         if promote {
             self.await_catch_up(id, deadline).await?;
-            self.change(MembershipChange::Promote { id }, deadline)
-                .await?;
+            self.change(MembershipChange::Promote { id }, deadline).await?;
         }
         tracing::info!(member = id, addr, "member added");
         Ok(())
@@ -201,11 +192,7 @@ impl Inner {
             match checks.next().await {
                 Some(responds) => reachable += usize::from(responds),
                 None => {
-                    return Err(Error::QuorumLoss {
-                        id,
-                        reachable,
-                        quorum,
-                    });
+                    return Err(Error::QuorumLoss { id, reachable, quorum });
                 }
             }
         }
@@ -226,10 +213,7 @@ impl Inner {
                 Err(CoreError::InProgress) => tokio::time::sleep(RETRY_PAUSE.min(left)).await,
                 Err(CoreError::NotLeader(_) | CoreError::NoQuorum) => return Err(Error::NoLeader),
                 Err(CoreError::Indeterminate) => {
-                    return Err(Error::Timeout {
-                        what: "the membership change",
-                        waited_ms: 0,
-                    });
+                    return Err(Error::Timeout { what: "the membership change", waited_ms: 0 });
                 }
                 Err(CoreError::Invalid(reason)) => return Err(Error::Refused { reason }),
                 Err(CoreError::Failed(reason)) => {
@@ -238,10 +222,7 @@ impl Inner {
                 }
             }
             if Instant::now() >= deadline {
-                return Err(Error::Timeout {
-                    what: "another membership change",
-                    waited_ms: 0,
-                });
+                return Err(Error::Timeout { what: "another membership change", waited_ms: 0 });
             }
         }
     }
@@ -255,10 +236,8 @@ impl Inner {
                 client.health(pb::HealthRequest {}).await
             })
             .await;
-        let health = answered.map_err(|e| Error::Unreachable {
-            addr: addr.to_owned(),
-            reason: e.to_string(),
-        })?;
+        let health = answered
+            .map_err(|e| Error::Unreachable { addr: addr.to_owned(), reason: e.to_string() })?;
         if health.member_id != id {
             return Err(Error::WrongMember {
                 addr: addr.to_owned(),
@@ -294,15 +273,9 @@ impl Inner {
     fn notify_removed(&self, id: u64, addr: String) {
         let (peers, token) = (self.peers.clone(), self.token.clone());
         self.tasks.spawn(async move {
-            let call =
-                peers.call(
-                    &addr,
-                    Lane::Control,
-                    NOTICE_TIMEOUT,
-                    |mut client| async move {
-                        client.notify_removed(pb::NotifyRemovedRequest { id }).await
-                    },
-                );
+            let call = peers.call(&addr, Lane::Control, NOTICE_TIMEOUT, |mut client| async move {
+                client.notify_removed(pb::NotifyRemovedRequest { id }).await
+            });
             let result = tokio::select! {
                 () = token.cancelled() => return,
                 result = call => result,
@@ -325,9 +298,7 @@ impl Inner {
             return Ok(Leader::Me);
         }
         match status.leader_addr() {
-            Some(addr) => Ok(Leader::Other {
-                addr: addr.to_owned(),
-            }),
+            Some(addr) => Ok(Leader::Other { addr: addr.to_owned() }),
             None => Err(Error::NoLeader),
         }
     }
@@ -339,28 +310,20 @@ impl Inner {
         addr: &str,
         forwarded: bool,
     ) -> Result<(), Error> {
-        let request = pb::AddMemberRequest {
-            member: Some(crate::transport::member(id, addr)),
-            forwarded,
-        };
+        let request =
+            pb::AddMemberRequest { member: Some(crate::transport::member(id, addr)), forwarded };
         let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
         let answered = self
             .peers
-            .call(
-                remote,
-                Lane::Entries,
-                Duration::from_millis(budget),
-                |mut client| async move { client.add_member(request).await },
-            )
+            .call(remote, Lane::Entries, Duration::from_millis(budget), |mut client| async move {
+                client.add_member(request).await
+            })
             .await;
         self.membership_response(answered, remote, id)
     }
 
     async fn forward_remove(&self, remote: &str, id: u64) -> Result<(), Error> {
-        let request = pb::RemoveMemberRequest {
-            id,
-            forwarded: true,
-        };
+        let request = pb::RemoveMemberRequest { id, forwarded: true };
         let timeout = Duration::from_millis(self.options.proposal_timeout_ms);
         let answered = self
             .peers
@@ -379,20 +342,16 @@ impl Inner {
     ) -> Result<(), Error> {
         match answered {
             Ok(pb::MembershipResponse { refusal: None, .. }) => Ok(()),
-            Ok(pb::MembershipResponse {
-                refusal: Some(refusal),
-                ..
-            }) => Err(Error::from_refusal(refusal, id)),
+            Ok(pb::MembershipResponse { refusal: Some(refusal), .. }) => {
+                Err(Error::from_refusal(refusal, id))
+            }
             Err(CallError::Removed { .. }) => {
                 self.shared.evict();
-                Err(Error::MemberRemoved {
-                    id: self.shared.member_id(),
-                })
+                Err(Error::MemberRemoved { id: self.shared.member_id() })
             }
-            Err(error) => Err(Error::Unreachable {
-                addr: remote.to_owned(),
-                reason: error.to_string(),
-            }),
+            Err(error) => {
+                Err(Error::Unreachable { addr: remote.to_owned(), reason: error.to_string() })
+            }
         }
     }
 }

@@ -27,11 +27,7 @@ struct Heartbeat {
 pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
     let mut changes = member.core.changes();
     let mut evicted = member.shared.evicted();
-    let mut heartbeat = Heartbeat {
-        due_at: Instant::now(),
-        is_delayed: false,
-        applied: 0,
-    };
+    let mut heartbeat = Heartbeat { due_at: Instant::now(), is_delayed: false, applied: 0 };
     loop {
         if *evicted.borrow_and_update() {
             member.core.forbid_elections();
@@ -88,11 +84,7 @@ impl Inner {
                     && status.members.iter().all(|member| member.reachable);
                 // Read first: followers learn of a longer interval from this heartbeat.
                 let usual = timeouts.heartbeat();
-                let interval = if is_idle {
-                    timeouts.idle_heartbeat()
-                } else {
-                    usual
-                };
+                let interval = if is_idle { timeouts.idle_heartbeat() } else { usual };
                 (heartbeat.due_at, heartbeat.is_delayed) = (now + interval, interval > usual);
                 self.core.send_heartbeat().await;
             }

@@ -37,10 +37,7 @@ impl Inner {
             return Ok(());
         }
         let responses = |id: u64| {
-            self.fresh_status()
-                .members
-                .iter()
-                .any(|m| m.id == id && m.voter && m.reachable)
+            self.fresh_status().members.iter().any(|m| m.id == id && m.voter && m.reachable)
         };
         let furthest = || {
             let candidates = observed.voters.iter().copied();

@@ -46,10 +46,7 @@ pub(crate) struct Sealer {
 impl Sealer {
     pub(crate) fn new(primary: &DataKey, older: &[DataKey]) -> Self {
         let cipher = |key: &DataKey| Cipher::new(&key.0);
-        Self {
-            primary: cipher(primary),
-            older: older.iter().map(cipher).collect(),
-        }
+        Self { primary: cipher(primary), older: older.iter().map(cipher).collect() }
     }
 
     /// Encrypts `plain` as the record `name`: nonce, ciphertext, tag.
@@ -120,27 +117,15 @@ mod tests {
     fn record_is_authenticated_with_its_key_and_name() {
         let sealer = Sealer::new(&key(1), &[]);
         let sealed = sealer.seal(b"l/1", b"secret").unwrap();
-        assert!(
-            !sealed.windows(6).any(|w| w == b"secret"),
-            "the record is not encrypted"
-        );
+        assert!(!sealed.windows(6).any(|w| w == b"secret"), "the record is not encrypted");
 
         assert_eq!(sealer.open(b"l/1", &sealed).unwrap(), b"secret");
-        assert!(
-            sealer.open(b"l/2", &sealed).is_err(),
-            "a moved record opened"
-        );
-        assert!(
-            Sealer::new(&key(2), &[]).open(b"l/1", &sealed).is_err(),
-            "a wrong key opened"
-        );
+        assert!(sealer.open(b"l/2", &sealed).is_err(), "a moved record opened");
+        assert!(Sealer::new(&key(2), &[]).open(b"l/1", &sealed).is_err(), "a wrong key opened");
         for at in 0..sealed.len() {
             let mut flipped = sealed.clone();
             flipped[at] ^= 1;
-            assert!(
-                sealer.open(b"l/1", &flipped).is_err(),
-                "byte {at} flipped unnoticed"
-            );
+            assert!(sealer.open(b"l/1", &flipped).is_err(), "byte {at} flipped unnoticed");
         }
         assert!(sealer.open(b"l/1", &sealed[..10]).is_err());
     }
@@ -157,10 +142,7 @@ mod tests {
     #[test]
     fn equal_records_have_different_ciphertexts() {
         let sealer = Sealer::new(&key(1), &[]);
-        assert_ne!(
-            sealer.seal(b"m", b"x").unwrap(),
-            sealer.seal(b"m", b"x").unwrap()
-        );
+        assert_ne!(sealer.seal(b"m", b"x").unwrap(), sealer.seal(b"m", b"x").unwrap());
     }
 
     #[test]

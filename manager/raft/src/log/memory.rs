@@ -51,10 +51,7 @@ impl MemoryDisk {
     /// Opens the disk for a member. Earlier members can no longer use it.
     pub(crate) fn attach(&self) -> AttachedDisk {
         self.detach();
-        AttachedDisk {
-            owner: self.lock().owner,
-            disk: self.clone(),
-        }
+        AttachedDisk { owner: self.lock().owner, disk: self.clone() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Content> {
@@ -167,9 +164,7 @@ mod tests {
         first.commit(batch, Durability::Now).unwrap();
         let batch = vec![put("a1", "y"), Op::Del("a2".into()), put("a3", "y")];
         first.commit(batch, Durability::Later).unwrap();
-        first
-            .commit(vec![put("a1", "z")], Durability::Later)
-            .unwrap();
+        first.commit(vec![put("a1", "z")], Durability::Later).unwrap();
         assert_eq!(records(&mut first), ["a1z", "a3y"]);
 
         let mut second = disk.attach();

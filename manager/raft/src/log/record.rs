@@ -33,10 +33,7 @@ pub(crate) fn entry_name(index: u64, part: u16) -> Vec<u8> {
 pub(crate) fn parse_entry_name(name: &[u8]) -> Option<(u64, u16)> {
     let rest = name.strip_prefix(ENTRIES)?;
     let (index, part) = rest.split_first_chunk::<8>()?;
-    Some((
-        u64::from_be_bytes(*index),
-        u16::from_be_bytes(part.try_into().ok()?),
-    ))
+    Some((u64::from_be_bytes(*index), u16::from_be_bytes(part.try_into().ok()?)))
 }
 
 /// Appends the encrypted entry `index` to `ops` and returns the number of its parts.
@@ -83,9 +80,8 @@ impl Assembler {
     ) -> Result<Option<(Vec<u8>, u16)>, &'static str> {
         let (parts, have, bytes) = match self.current.take() {
             None if part == 0 => {
-                let (parts, chunk) = plain
-                    .split_first_chunk::<PARTS_BYTES>()
-                    .ok_or("the record is too short")?;
+                let (parts, chunk) =
+                    plain.split_first_chunk::<PARTS_BYTES>().ok_or("the record is too short")?;
                 (u16::from_be_bytes(*parts), 1, chunk.to_vec())
             }
             Some((current, parts, have, mut bytes)) if current == index && have == part => {
@@ -124,14 +120,10 @@ mod tests {
             let mut assembler = Assembler::default();
             let mut got = None;
             for op in &ops {
-                let Op::Put(name, sealed) = op else {
-                    panic!("only puts")
-                };
+                let Op::Put(name, sealed) = op else { panic!("only puts") };
                 let (index, part) = parse_entry_name(name).unwrap();
                 assert!(got.is_none(), "returned an entry without its last part");
-                got = assembler
-                    .add(index, part, sealer.open(name, sealed).unwrap())
-                    .unwrap();
+                got = assembler.add(index, part, sealer.open(name, sealed).unwrap()).unwrap();
             }
             assert_eq!(got.unwrap(), (entry, parts));
             assert_eq!(assembler.unfinished(), None);
@@ -141,27 +133,17 @@ mod tests {
     #[test]
     fn missing_part_is_detected() {
         let mut assembler = Assembler::default();
-        assert!(
-            assembler.add(5, 1, vec![1]).is_err(),
-            "the first part is missing"
-        );
+        assert!(assembler.add(5, 1, vec![1]).is_err(), "the first part is missing");
         assert!(assembler.add(5, 0, vec![0, 3, 9]).unwrap().is_none());
         assert_eq!(assembler.unfinished(), Some(5));
-        assert!(
-            assembler.add(5, 2, vec![9]).is_err(),
-            "the second part is missing"
-        );
-        assert!(
-            assembler.add(6, 0, vec![0]).is_err(),
-            "no room for the number of parts"
-        );
+        assert!(assembler.add(5, 2, vec![9]).is_err(), "the second part is missing");
+        assert!(assembler.add(6, 0, vec![0]).is_err(), "no room for the number of parts");
     }
 
     #[test]
     fn record_names_sort_by_log_index() {
-        let mut names: Vec<_> = [(256, 0), (1, 1), (1, 0), (u64::MAX, 0)]
-            .map(|(i, p)| entry_name(i, p))
-            .into();
+        let mut names: Vec<_> =
+            [(256, 0), (1, 1), (1, 0), (u64::MAX, 0)].map(|(i, p)| entry_name(i, p)).into();
         names.sort();
         let parsed: Vec<_> = names.iter().filter_map(|n| parse_entry_name(n)).collect();
         assert_eq!(parsed, [(1, 0), (1, 1), (256, 0), (u64::MAX, 0)]);

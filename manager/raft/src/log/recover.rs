@@ -44,14 +44,8 @@ pub(crate) fn recover(
         values.insert(name.to_vec(), sealed.to_vec());
         Ok(())
     };
-    backend
-        .scan(b"m/", &mut read)
-        .map_err(failed_to("read log in", dir))?;
-    let reader = Reader {
-        sealer,
-        dir,
-        values,
-    };
+    backend.scan(b"m/", &mut read).map_err(failed_to("read log in", dir))?;
+    let reader = Reader { sealer, dir, values };
 
     let (entries, on_disk) = reader.entries(backend)?;
     let member_id = match reader.identity()? {
@@ -75,15 +69,9 @@ pub(crate) fn recover(
 }
 
 fn write_identity(backend: &mut dyn Backend, sealer: &Sealer, member_id: u64) -> io::Result<()> {
-    let identity = pb::LogIdentity {
-        member_id,
-        format: FORMAT,
-    };
+    let identity = pb::LogIdentity { member_id, format: FORMAT };
     let sealed = sealer.seal(record::IDENTITY, &identity.encode_to_vec())?;
-    backend.commit(
-        vec![Op::Put(record::IDENTITY.to_vec(), sealed)],
-        Durability::Now,
-    )
+    backend.commit(vec![Op::Put(record::IDENTITY.to_vec(), sealed)], Durability::Now)
 }
 
 struct Reader<'a> {
@@ -98,21 +86,15 @@ impl Reader<'_> {
             Some((index, part)) => format!("entry {index} part {part}"),
             None => String::from_utf8_lossy(name).into_owned(),
         };
-        Error::Corrupt {
-            dir: self.dir.to_owned(),
-            record,
-            reason: reason.into(),
-        }
+        Error::Corrupt { dir: self.dir.to_owned(), record, reason: reason.into() }
     }
 
     fn value<M: Message + Default>(&self, name: &[u8]) -> Result<Option<M>, Error> {
         let Some(sealed) = self.values.get(name) else {
             return Ok(None);
         };
-        let plain = self
-            .sealer
-            .open(name, sealed)
-            .map_err(|e| self.corrupt(name, e.to_string()))?;
+        let plain =
+            self.sealer.open(name, sealed).map_err(|e| self.corrupt(name, e.to_string()))?;
         let value = M::decode(plain.as_slice()).map_err(|e| self.corrupt(name, e.to_string()))?;
         Ok(Some(value))
     }
@@ -138,17 +120,12 @@ impl Reader<'_> {
                 if self.values.iter().any(opens) {
                     return Err(damaged);
                 }
-                Err(Error::WrongKey {
-                    dir: self.dir.to_owned(),
-                })
+                Err(Error::WrongKey { dir: self.dir.to_owned() })
             }
         }
     }
 
-    #[expect(
-        clippy::type_complexity,
-        reason = "entries by index, and how many parts each has"
-    )]
+    #[expect(clippy::type_complexity, reason = "entries by index, and how many parts each has")]
     fn entries(
         &self,
         backend: &dyn Backend,

@@ -94,10 +94,7 @@ pub(super) fn release_spare(dir: &Path) -> bool {
 
 /// Whether an operation failed because the disk is full.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-    )
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 #[cfg(test)]

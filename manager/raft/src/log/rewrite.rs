@@ -51,11 +51,7 @@ impl Batches {
 impl LogFiles {
     /// Opens the log in `dir`, and completes or reverts an interrupted replacement.
     pub(super) fn open(dir: &Path, lock: File) -> Result<Self, Error> {
-        let mut this = Self {
-            dir: dir.to_owned(),
-            log: None,
-            _lock: lock,
-        };
+        let mut this = Self { dir: dir.to_owned(), log: None, _lock: lock };
         this.recover().map_err(failed_to("open the log in", dir))?;
         this.log = Some(SledLog::open(&this.path(""))?);
         Ok(this)
@@ -83,9 +79,7 @@ impl LogFiles {
     }
 
     fn log(&mut self) -> io::Result<&mut SledLog> {
-        self.log
-            .as_mut()
-            .ok_or_else(|| io::Error::other("the log's files could not be replaced"))
+        self.log.as_mut().ok_or_else(|| io::Error::other("the log's files could not be replaced"))
     }
 
     /// Writes and syncs the new files.
@@ -93,9 +87,7 @@ impl LogFiles {
         let new = self.path(".new");
         remove(&new)?;
         let mut copies = Batches::default();
-        self.log()?.scan(b"", &mut |name, value| {
-            copies.push(name, seal(name, value)?)
-        })?;
+        self.log()?.scan(b"", &mut |name, value| copies.push(name, seal(name, value)?))?;
         let mut target = SledLog::open(&new).map_err(io::Error::other)?;
         progress("new log created");
         for ops in copies.0 {

@@ -71,12 +71,7 @@ impl SledLog {
         reserve.refill(&file);
         file.sync_all().map_err(failed_to("sync", &path))?;
         sync_dir(dir)?;
-        Ok(Self {
-            db,
-            file,
-            size: 0,
-            reserve,
-        })
+        Ok(Self { db, file, size: 0, reserve })
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -162,10 +157,7 @@ fn open_when_unlocked(config: &sled::Config) -> sled::Result<sled::Db> {
 fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
-        let name = path
-            .file_name()
-            .and_then(|n| n.to_str())
-            .unwrap_or_default();
+        let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
         if name.starts_with("snap.") && name.ends_with(".generating") {
             tracing::warn!(path = %path.display(), "removing unfinished snapshot of the log");
             std::fs::remove_file(&path)?;

@@ -78,10 +78,7 @@ impl Tail {
         if end.index >= self.written.index {
             return Ok(());
         }
-        self.write(End {
-            index: end.index,
-            ..self.written
-        })?;
+        self.write(End { index: end.index, ..self.written })?;
         // The kernel writes files back in any order.
         self.file.sync_data()
     }
@@ -98,10 +95,7 @@ impl Tail {
 
     fn write(&mut self, end: End) -> io::Result<()> {
         let fields = [end.index, end.term, end.index ^ end.term ^ CHECK];
-        let bytes: Vec<u8> = fields
-            .iter()
-            .flat_map(|field| field.to_be_bytes())
-            .collect();
+        let bytes: Vec<u8> = fields.iter().flat_map(|field| field.to_be_bytes()).collect();
         self.file.write_all_at(&bytes, 0)?;
         self.written = end;
         Ok(())
@@ -117,9 +111,6 @@ fn read(file: &File) -> Option<End> {
         let field = bytes[number * 8..].first_chunk();
         field.map_or(0, |bytes| u64::from_be_bytes(*bytes))
     };
-    let end = End {
-        index: field(0),
-        term: field(1),
-    };
+    let end = End { index: field(0), term: field(1) };
     (field(2) == end.index ^ end.term ^ CHECK).then_some(end)
 }

@@ -26,22 +26,13 @@ fn keyring(byte: u8) -> ActiveSealer {
 }
 
 fn entry(index: u64, data: Vec<u8>) -> (u64, Vec<u8>) {
-    let log_id = Some(pb::LogId {
-        term: 1,
-        leader: 1,
-        index,
-    });
+    let log_id = Some(pb::LogId { term: 1, leader: 1, index });
     let payload = Some(pb::entry::Payload::Data(data));
     (index, pb::Entry { log_id, payload }.encode_to_vec())
 }
 
 fn log_id(index: u64) -> Vec<u8> {
-    pb::LogId {
-        term: 1,
-        leader: 1,
-        index,
-    }
-    .encode_to_vec()
+    pb::LogId { term: 1, leader: 1, index }.encode_to_vec()
 }
 
 fn read(dir: &Path, keyring: &ActiveSealer) -> Result<Recovered, Error> {
@@ -63,19 +54,12 @@ fn spawn(backend: impl Backend + 'static, recovered: &Recovered) -> Wal {
 }
 
 fn indexes(recovered: &Recovered) -> Vec<u64> {
-    recovered
-        .entries
-        .iter()
-        .map(|e| e.log_id.unwrap().index)
-        .collect()
+    recovered.entries.iter().map(|e| e.log_id.unwrap().index).collect()
 }
 
 /// Runs `test` in an empty directory.
 fn in_directory<F: Future<Output = ()>>(test: impl FnOnce(std::path::PathBuf) -> F) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
     runtime.block_on(test(dir.path().to_owned()));
 }
@@ -85,13 +69,8 @@ fn log_of_a_newer_version_is_not_damaged() {
     in_directory(|dir| async move {
         drop(read(&dir, &keyring(1)).unwrap());
         let mut backend = open(&dir).unwrap();
-        let identity = pb::LogIdentity {
-            member_id: 77,
-            format: 2,
-        };
-        let sealed = keyring(1)
-            .sealer()
-            .seal(record::IDENTITY, &identity.encode_to_vec());
+        let identity = pb::LogIdentity { member_id: 77, format: 2 };
+        let sealed = keyring(1).sealer().seal(record::IDENTITY, &identity.encode_to_vec());
         let put = Op::Put(record::IDENTITY.to_vec(), sealed.unwrap());
         backend.commit(vec![put], Durability::Now).unwrap();
         drop(backend);
@@ -126,20 +105,11 @@ fn reopened_log_contains_all_entries() {
     in_directory(|dir| async move {
         let keys = keyring(1);
         let wal = start(&dir, &keys);
-        let vote = pb::Vote {
-            term: 3,
-            candidate: 9,
-            committed: true,
-        };
-        wal.run(|d| Command::Vote(vote.encode_to_vec(), d))
-            .await
-            .unwrap();
+        let vote = pb::Vote { term: 3, candidate: 9, committed: true };
+        wal.run(|d| Command::Vote(vote.encode_to_vec(), d)).await.unwrap();
         // Sizes around every limit of a record, and the largest proposal.
         let sizes = [0, 1, 4_000, 4_096, 4_097, 70_000, 3 << 19];
-        let entries: Vec<_> = (0..)
-            .zip(sizes)
-            .map(|(i, size)| entry(i, vec![7; size]))
-            .collect();
+        let entries: Vec<_> = (0..).zip(sizes).map(|(i, size)| entry(i, vec![7; size])).collect();
         wal.run(|d| Command::Append(entries, d)).await.unwrap();
         wal.send(Command::Committed(log_id(5))).await.unwrap();
         wal.run(Command::Close).await.unwrap();
@@ -151,9 +121,7 @@ fn reopened_log_contains_all_entries() {
         assert_eq!(found.purged, None);
         assert_eq!(indexes(&found), [0, 1, 2, 3, 4, 5, 6]);
         for (entry, size) in found.entries.iter().zip(sizes) {
-            let Some(pb::entry::Payload::Data(data)) = &entry.payload else {
-                panic!("no data")
-            };
+            let Some(pb::entry::Payload::Data(data)) = &entry.payload else { panic!("no data") };
             assert_eq!(*data, vec![7; size]);
         }
     });
@@ -165,23 +133,13 @@ fn truncation_and_purge_are_durable() {
         let keys = keyring(1);
         let wal = start(&dir, &keys);
         let long = |i| entry(i, vec![1; 9_000]);
-        let entries = (0..3_000)
-            .map(|i| entry(i, vec![0; 10]))
-            .chain([long(3_000), long(3_001)]);
-        wal.run(|d| Command::Append(entries.collect(), d))
-            .await
-            .unwrap();
+        let entries = (0..3_000).map(|i| entry(i, vec![0; 10])).chain([long(3_000), long(3_001)]);
+        wal.run(|d| Command::Append(entries.collect(), d)).await.unwrap();
         wal.run(|d| Command::Truncate(3_000, d)).await.unwrap();
-        wal.run(|d| Command::Append(vec![entry(3_000, vec![2; 5])], d))
-            .await
-            .unwrap();
-        wal.send(Command::Purge(2_990, log_id(2_990)))
-            .await
-            .unwrap();
+        wal.run(|d| Command::Append(vec![entry(3_000, vec![2; 5])], d)).await.unwrap();
+        wal.send(Command::Purge(2_990, log_id(2_990))).await.unwrap();
         // Right after the purge, most of whose entries still exist.
-        wal.run(|d| Command::Append(vec![entry(3_001, vec![3])], d))
-            .await
-            .unwrap();
+        wal.run(|d| Command::Append(vec![entry(3_001, vec![3])], d)).await.unwrap();
         wal.run(Command::Close).await.unwrap();
 
         let found = read(&dir, &keys).unwrap();
@@ -190,9 +148,7 @@ fn truncation_and_purge_are_durable() {
         // The next run removes the entries that the crash left.
         let wal = start(&dir, &keys);
         for i in 3_002..3_020 {
-            wal.run(|d| Command::Append(vec![entry(i, vec![])], d))
-                .await
-                .unwrap();
+            wal.run(|d| Command::Append(vec![entry(i, vec![])], d)).await.unwrap();
         }
         wal.run(Command::Close).await.unwrap();
         let found = read(&dir, &keys).unwrap();
@@ -205,13 +161,9 @@ fn snapshot_beyond_the_log_leaves_no_gap() {
     in_directory(|dir| async move {
         let keys = keyring(1);
         let wal = start(&dir, &keys);
-        wal.run(|d| Command::Append((0..10).map(|i| entry(i, vec![])).collect(), d))
-            .await
-            .unwrap();
+        wal.run(|d| Command::Append((0..10).map(|i| entry(i, vec![])).collect(), d)).await.unwrap();
         wal.send(Command::Purge(500, log_id(500))).await.unwrap();
-        wal.run(|d| Command::Append(vec![entry(501, vec![])], d))
-            .await
-            .unwrap();
+        wal.run(|d| Command::Append(vec![entry(501, vec![])], d)).await.unwrap();
         wal.run(Command::Close).await.unwrap();
         assert_eq!(indexes(&read(&dir, &keys).unwrap()), [501]);
     });
@@ -221,9 +173,7 @@ fn snapshot_beyond_the_log_leaves_no_gap() {
 fn wrong_key_is_reported() {
     in_directory(|dir| async move {
         let wal = start(&dir, &keyring(1));
-        wal.run(|d| Command::Append(vec![entry(0, vec![1])], d))
-            .await
-            .unwrap();
+        wal.run(|d| Command::Append(vec![entry(0, vec![1])], d)).await.unwrap();
         wal.run(Command::Close).await.unwrap();
         let error = read(&dir, &keyring(2)).unwrap_err();
         assert!(matches!(error, Error::WrongKey { .. }), "{error}");
@@ -235,12 +185,7 @@ fn reencryption_leaves_no_records_under_old_key() {
     in_directory(|dir| async move {
         let keys = keyring(1);
         let wal = start(&dir, &keys);
-        let vote = pb::Vote {
-            term: 3,
-            candidate: 9,
-            committed: true,
-        }
-        .encode_to_vec();
+        let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
         wal.run(|d| Command::Vote(vote, d)).await.unwrap();
         wal.run(|d| Command::Append((0..50).map(|i| entry(i, vec![5; 5_000])).collect(), d))
             .await
@@ -257,12 +202,8 @@ fn reencryption_leaves_no_records_under_old_key() {
 
         let wal = start(&dir, &keys);
         keys.replace(Sealer::new(&key(2), &[key(1)]));
-        wal.run(|done| Command::Reseal(Arc::new(|_| ()), done))
-            .await
-            .unwrap();
-        wal.run(|d| Command::Append(vec![entry(50, vec![])], d))
-            .await
-            .unwrap();
+        wal.run(|done| Command::Reseal(Arc::new(|_| ()), done)).await.unwrap();
+        wal.run(|d| Command::Append(vec![entry(50, vec![])], d)).await.unwrap();
         wal.run(Command::Close).await.unwrap();
 
         let found = read(&dir, &keyring(2)).unwrap();
@@ -327,16 +268,9 @@ fn get(backend: &dyn Backend, name: &[u8]) -> Vec<u8> {
 
 async fn twenty_entries(dir: &Path) {
     let wal = start(dir, &keyring(1));
-    let vote = pb::Vote {
-        term: 3,
-        candidate: 9,
-        committed: true,
-    }
-    .encode_to_vec();
+    let vote = pb::Vote { term: 3, candidate: 9, committed: true }.encode_to_vec();
     wal.run(|d| Command::Vote(vote, d)).await.unwrap();
-    wal.run(|d| Command::Append((0..20).map(|i| entry(i, vec![1])).collect(), d))
-        .await
-        .unwrap();
+    wal.run(|d| Command::Append((0..20).map(|i| entry(i, vec![1])).collect(), d)).await.unwrap();
     wal.run(Command::Close).await.unwrap();
 }
 
@@ -346,16 +280,12 @@ fn corruption_error_names_the_record() {
         move |backend: &mut dyn Backend| {
             let mut value = get(backend, &name);
             *value.last_mut().unwrap() ^= 1;
-            backend
-                .commit(vec![Op::Put(name, value)], Durability::Now)
-                .unwrap();
+            backend.commit(vec![Op::Put(name, value)], Durability::Now).unwrap();
         }
     };
     let remove = |name: Vec<u8>| {
         move |backend: &mut dyn Backend| {
-            backend
-                .commit(vec![Op::Del(name)], Durability::Now)
-                .unwrap();
+            backend.commit(vec![Op::Del(name)], Durability::Now).unwrap();
         }
     };
     let moved = |backend: &mut dyn Backend| {
@@ -365,23 +295,11 @@ fn corruption_error_names_the_record() {
     };
     type Change = Box<dyn FnOnce(&mut dyn Backend)>;
     let cases: Vec<(Change, &str)> = vec![
-        (
-            Box::new(flip(record::entry_name(7, 0))),
-            "entry 7 part 0: decryption failed",
-        ),
+        (Box::new(flip(record::entry_name(7, 0))), "entry 7 part 0: decryption failed"),
         (Box::new(moved), "entry 4 part 0: decryption failed"),
-        (
-            Box::new(remove(record::entry_name(7, 0))),
-            "entry 7 part 0: missing",
-        ),
-        (
-            Box::new(flip(record::VOTE.to_vec())),
-            "m/vote: decryption failed",
-        ),
-        (
-            Box::new(flip(record::IDENTITY.to_vec())),
-            "m/id: decryption failed",
-        ),
+        (Box::new(remove(record::entry_name(7, 0))), "entry 7 part 0: missing"),
+        (Box::new(flip(record::VOTE.to_vec())), "m/vote: decryption failed"),
+        (Box::new(flip(record::IDENTITY.to_vec())), "m/id: decryption failed"),
         (Box::new(remove(record::IDENTITY.to_vec())), "m/id: missing"),
     ];
     for (change, expected) in cases {
@@ -395,9 +313,7 @@ fn corruption_error_names_the_record() {
 #[test]
 fn sled_opens_after_crash_during_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(twenty_entries(dir.path()));
     let left = dir.path().join("log/snap.0000000000001234.generating");
     std::fs::write(&left, b"half a snapshot").unwrap();
@@ -448,31 +364,17 @@ impl Backend for Faulty {
 #[test]
 fn write_error_fails_all_later_commands() {
     for panics in [false, true] {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
             let written = Arc::default();
-            let mut faulty = Faulty {
-                commits_left: 2,
-                panics,
-                written: Arc::clone(&written),
-            };
+            let mut faulty = Faulty { commits_left: 2, panics, written: Arc::clone(&written) };
             let recovered = recover(&mut faulty, &keyring(1).sealer(), Path::new("/"), 1).unwrap();
             let wal = spawn(faulty, &recovered);
-            wal.run(|d| Command::Append(vec![entry(0, vec![])], d))
-                .await
-                .unwrap();
+            wal.run(|d| Command::Append(vec![entry(0, vec![])], d)).await.unwrap();
             for i in 1..4 {
-                let error = wal
-                    .run(|d| Command::Append(vec![entry(i, vec![])], d))
-                    .await
-                    .unwrap_err();
-                let kind = if panics {
-                    io::ErrorKind::Other
-                } else {
-                    io::ErrorKind::StorageFull
-                };
+                let error =
+                    wal.run(|d| Command::Append(vec![entry(i, vec![])], d)).await.unwrap_err();
+                let kind = if panics { io::ErrorKind::Other } else { io::ErrorKind::StorageFull };
                 assert_eq!(error.kind(), kind);
             }
             assert!(wal.run(Command::Close).await.is_err());
@@ -485,16 +387,11 @@ fn write_error_fails_all_later_commands() {
 
 #[test]
 fn queued_commands_share_a_sync() {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let written = Arc::default();
-        let faulty = Slow(Faulty {
-            commits_left: usize::MAX,
-            panics: false,
-            written: Arc::clone(&written),
-        });
+        let faulty =
+            Slow(Faulty { commits_left: usize::MAX, panics: false, written: Arc::clone(&written) });
         let recovered = Recovered {
             member_id: 1,
             vote: None,
@@ -508,11 +405,7 @@ fn queued_commands_share_a_sync() {
             (0..200).map(|i| wal.run(move |d| Command::Append(vec![entry(i, vec![])], d)));
         let outcomes = futures::future::join_all(appends).await;
         assert!(outcomes.iter().all(Result::is_ok));
-        assert!(
-            *written.lock().unwrap() < 20,
-            "{} syncs for 200 appends",
-            written.lock().unwrap()
-        );
+        assert!(*written.lock().unwrap() < 20, "{} syncs for 200 appends", written.lock().unwrap());
     });
 }
 

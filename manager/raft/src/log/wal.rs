@@ -82,9 +82,7 @@ impl Wal {
     ) -> io::Result<Self> {
         let (this, mut writer, rx) = Self::new(backend, keyring, recovered);
         writer.tail = Some(tail);
-        std::thread::Builder::new()
-            .name("raft-log".to_owned())
-            .spawn(move || writer.run(rx))?;
+        std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || writer.run(rx))?;
         Ok(this)
     }
 
@@ -118,11 +116,7 @@ impl Wal {
             vote_term: End::of(recovered).term,
             tail: None,
         };
-        let this = Self {
-            tx,
-            committed: Arc::default(),
-            failure,
-        };
+        let this = Self { tx, committed: Arc::default(), failure };
         (this, writer, rx)
     }
 
@@ -137,9 +131,7 @@ impl Wal {
     }
 
     fn committed(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
-        self.committed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Queues a command; its `Done` receives the result.
@@ -155,8 +147,7 @@ impl Wal {
     pub(crate) async fn run(&self, command: impl FnOnce(Done) -> Command) -> io::Result<()> {
         let (tx, rx) = tokio::sync::oneshot::channel();
         // The receiver is dropped if the caller was canceled.
-        self.send(command(Done::new(move |outcome| drop(tx.send(outcome)))))
-            .await?;
+        self.send(command(Done::new(move |outcome| drop(tx.send(outcome))))).await?;
         rx.await.map_err(|_| stopped())?
     }
 }
@@ -293,9 +284,7 @@ impl Writer {
     fn add(&mut self, command: Command, batch: &mut Batch) -> io::Result<()> {
         let sealer = self.keyring.sealer();
         let put = |batch: &mut Batch, name: &[u8], value: &[u8]| -> io::Result<()> {
-            batch
-                .ops
-                .push(Op::Put(name.to_vec(), sealer.seal(name, value)?));
+            batch.ops.push(Op::Put(name.to_vec(), sealer.seal(name, value)?));
             Ok(())
         };
         match command {
@@ -341,9 +330,7 @@ impl Writer {
         let Some(upto) = self.purge_upto else {
             return false;
         };
-        self.on_disk
-            .first_key_value()
-            .is_some_and(|(first, _)| *first <= upto)
+        self.on_disk.first_key_value().is_some_and(|(first, _)| *first <= upto)
     }
 
     fn write(&mut self, batch: &mut Batch) -> io::Result<()> {
@@ -354,9 +341,7 @@ impl Writer {
         if let Err(error) = &outcome {
             tracing::error!(%error, "failed to write Raft log");
             // Only the first error gets here.
-            self.failure
-                .set(format!("failed to write Raft log: {error}"))
-                .ok();
+            self.failure.set(format!("failed to write Raft log: {error}")).ok();
             self.failed = Some((error.kind(), error.to_string()));
         }
         outcome
@@ -365,12 +350,8 @@ impl Writer {
     fn commit(&mut self, batch: &mut Batch) -> io::Result<()> {
         if self.has_to_purge() {
             let upto = self.purge_upto.unwrap_or(0);
-            let slice: BTreeMap<u64, u16> = self
-                .on_disk
-                .range(..=upto)
-                .take(PURGE_SLICE)
-                .map(|(i, p)| (*i, *p))
-                .collect();
+            let slice: BTreeMap<u64, u16> =
+                self.on_disk.range(..=upto).take(PURGE_SLICE).map(|(i, p)| (*i, *p)).collect();
             for index in slice.keys() {
                 self.on_disk.remove(index);
             }
@@ -388,11 +369,7 @@ impl Writer {
             return Ok(());
         }
         let ops = std::mem::take(&mut batch.ops);
-        let durability = if batch.durable {
-            Durability::Now
-        } else {
-            Durability::Later
-        };
+        let durability = if batch.durable { Durability::Now } else { Durability::Later };
         let end = self.end();
         if let Some(tail) = &mut self.tail {
             tail.before_write(end)?;
@@ -419,10 +396,7 @@ impl Writer {
     /// The end of the log after the current batch.
     fn end(&self) -> End {
         let last = self.on_disk.last_key_value().map(|(index, _)| *index);
-        End {
-            index: last.max(self.purge_upto).unwrap_or(0),
-            term: self.vote_term,
-        }
+        End { index: last.max(self.purge_upto).unwrap_or(0), term: self.vote_term }
     }
 
     /// Encrypts every record with the current key.

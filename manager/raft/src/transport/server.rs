@@ -25,10 +25,7 @@ impl GrpcService {
         let members = status.borrow().members.clone();
         Response::new(pb::MembershipResponse {
             refusal: outcome.err().map(|e| e.to_refusal()),
-            members: members
-                .iter()
-                .map(|m| super::member(m.id, &m.addr))
-                .collect(),
+            members: members.iter().map(|m| super::member(m.id, &m.addr)).collect(),
         })
     }
 }
@@ -43,54 +40,29 @@ impl raft_server::Raft for GrpcService {
         &self,
         request: Request<Streaming<pb::AppendEntriesRequest>>,
     ) -> GrpcResult<Self::AppendEntriesStream> {
-        self.raft
-            .inner
-            .core
-            .serve_append(request.into_inner())
-            .await
-            .map(Response::new)
+        self.raft.inner.core.serve_append(request.into_inner()).await.map(Response::new)
     }
 
     async fn heartbeat(
         &self,
         request: Request<pb::AppendEntriesRequest>,
     ) -> GrpcResult<pb::AppendEntriesResponse> {
-        self.raft
-            .inner
-            .core
-            .serve_heartbeat(request.into_inner())
-            .await
-            .map(Response::new)
+        self.raft.inner.core.serve_heartbeat(request.into_inner()).await.map(Response::new)
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> GrpcResult<pb::VoteResponse> {
-        self.raft
-            .inner
-            .core
-            .serve_vote(request.into_inner(), false)
-            .await
-            .map(Response::new)
+        self.raft.inner.core.serve_vote(request.into_inner(), false).await.map(Response::new)
     }
 
     async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> GrpcResult<pb::VoteResponse> {
-        self.raft
-            .inner
-            .core
-            .serve_vote(request.into_inner(), true)
-            .await
-            .map(Response::new)
+        self.raft.inner.core.serve_vote(request.into_inner(), true).await.map(Response::new)
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> GrpcResult<pb::InstallSnapshotResponse> {
-        self.raft
-            .inner
-            .core
-            .serve_snapshot(request.into_inner())
-            .await
-            .map(Response::new)
+        self.raft.inner.core.serve_snapshot(request.into_inner()).await.map(Response::new)
     }
 
     async fn transfer_leader(
@@ -113,21 +85,11 @@ impl raft_server::Raft for GrpcService {
         use pb::propose_response::Outcome;
         let request = request.into_inner();
         let timeout = Duration::from_millis(request.timeout_ms.into());
-        let outcome = match self
-            .raft
-            .inner
-            .propose_here(request.data.into(), timeout)
-            .await
-        {
-            Ok(c) => Outcome::Committed(pb::Committed {
-                index: c.index,
-                response: c.response,
-            }),
+        let outcome = match self.raft.inner.propose_here(request.data.into(), timeout).await {
+            Ok(c) => Outcome::Committed(pb::Committed { index: c.index, response: c.response }),
             Err(refusal) => Outcome::Refusal(refusal),
         };
-        Ok(Response::new(pb::ProposeResponse {
-            outcome: Some(outcome),
-        }))
+        Ok(Response::new(pb::ProposeResponse { outcome: Some(outcome) }))
     }
 
     async fn read_index(
@@ -140,9 +102,7 @@ impl raft_server::Raft for GrpcService {
             Ok(index) => Outcome::Index(index),
             Err(refusal) => Outcome::Refusal(refusal),
         };
-        Ok(Response::new(pb::ReadIndexResponse {
-            outcome: Some(outcome),
-        }))
+        Ok(Response::new(pb::ReadIndexResponse { outcome: Some(outcome) }))
     }
 
     async fn add_member(
@@ -150,13 +110,10 @@ impl raft_server::Raft for GrpcService {
         request: Request<pb::AddMemberRequest>,
     ) -> GrpcResult<pb::MembershipResponse> {
         let (_, extensions, request) = request.into_parts();
-        let member = request
-            .member
-            .ok_or_else(|| Status::invalid_argument("the member is missing"))?;
+        let member =
+            request.member.ok_or_else(|| Status::invalid_argument("the member is missing"))?;
         if member.id == 0 || member.addr.is_empty() {
-            return Err(Status::invalid_argument(
-                "a member requires an ID and an address",
-            ));
+            return Err(Status::invalid_argument("a member requires an ID and an address"));
         }
         let added = match &self.admission {
             Some(admission) if !request.forwarded => {
@@ -164,9 +121,7 @@ impl raft_server::Raft for GrpcService {
             }
             Some(_) | None => {
                 let inner = &self.raft.inner;
-                inner
-                    .add_member(member.id, &member.addr, request.forwarded)
-                    .await
+                inner.add_member(member.id, &member.addr, request.forwarded).await
             }
         };
         Ok(self.membership_response(added))
@@ -177,18 +132,12 @@ impl raft_server::Raft for GrpcService {
         request: Request<pb::RemoveMemberRequest>,
     ) -> GrpcResult<pb::MembershipResponse> {
         let request = request.into_inner();
-        let removed = self
-            .raft
-            .inner
-            .remove_member(request.id, request.forwarded)
-            .await;
+        let removed = self.raft.inner.remove_member(request.id, request.forwarded).await;
         Ok(self.membership_response(removed))
     }
 
     async fn health(&self, _: Request<pb::HealthRequest>) -> GrpcResult<pb::HealthResponse> {
-        Ok(Response::new(pb::HealthResponse {
-            member_id: self.raft.member_id(),
-        }))
+        Ok(Response::new(pb::HealthResponse { member_id: self.raft.member_id() }))
     }
 
     async fn notify_removed(

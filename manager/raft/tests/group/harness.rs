@@ -33,11 +33,7 @@ pub(crate) struct Journal {
 impl Journal {
     pub(crate) fn commands(&self) -> Vec<String> {
         let state = self.state.lock().unwrap();
-        state
-            .0
-            .iter()
-            .map(|c| String::from_utf8_lossy(c).into_owned())
-            .collect()
+        state.0.iter().map(|c| String::from_utf8_lossy(c).into_owned()).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -168,18 +164,11 @@ struct Link {
 
 impl Link {
     fn new(stream: TcpStream, net: &Net, ends: [SocketAddr; 2]) -> Self {
-        Self {
-            stream,
-            cut: ends.map(|end| Box::pin(net.token(end).cancelled_owned())),
-        }
+        Self { stream, cut: ends.map(|end| Box::pin(net.token(end).cancelled_owned())) }
     }
 
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if self
-            .cut
-            .iter_mut()
-            .any(|cut| cut.as_mut().poll(cx).is_ready())
-        {
+        if self.cut.iter_mut().any(|cut| cut.as_mut().poll(cx).is_ready()) {
             return Err(io::Error::from(io::ErrorKind::ConnectionReset));
         }
         Ok(())
@@ -242,13 +231,8 @@ impl Node {
     async fn start_at(options: Options, net: Net, listener: TcpListener) -> Self {
         let addr = listener.local_addr().unwrap();
         let journal = Arc::new(Journal::default());
-        let dialer = Arc::new(Wire {
-            net: net.clone(),
-            own: addr,
-        });
-        let raft = Raft::start(options.clone(), journal.clone(), dialer)
-            .await
-            .unwrap();
+        let dialer = Arc::new(Wire { net: net.clone(), own: addr });
+        let raft = Raft::start(options.clone(), journal.clone(), dialer).await.unwrap();
         let mut server = JoinSet::new();
         let service = raft.grpc_service(None);
         let accept = {
@@ -257,12 +241,10 @@ impl Node {
         };
         let denying = Arc::clone(&net.denying);
         let authorize =
-            InterceptorLayer::new(
-                move |request| match denying.lock().unwrap().contains(&addr) {
-                    true => Err(tonic::Status::permission_denied("a worker may not call")),
-                    false => Ok(request),
-                },
-            );
+            InterceptorLayer::new(move |request| match denying.lock().unwrap().contains(&addr) {
+                true => Err(tonic::Status::permission_denied("a worker may not call")),
+                false => Ok(request),
+            });
         server.spawn(async move {
             Server::builder()
                 .layer(authorize)
@@ -271,14 +253,7 @@ impl Node {
                 .await
                 .unwrap();
         });
-        Self {
-            raft,
-            journal,
-            addr,
-            options,
-            net,
-            server,
-        }
+        Self { raft, journal, addr, options, net, server }
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -380,19 +355,9 @@ impl Group {
         let levels = std::env::var("RUST_LOG").unwrap_or_default();
         let levels: Targets = levels.parse().expect("RUST_LOG lists targets and levels");
         let output = tracing_subscriber::fmt::layer().with_test_writer();
-        drop(
-            tracing_subscriber::registry()
-                .with(levels)
-                .with(output)
-                .try_init(),
-        );
+        drop(tracing_subscriber::registry().with(levels).with(output).try_init());
         let dir = tempfile::tempdir().unwrap();
-        Self {
-            nodes: Vec::new(),
-            net: Net::default(),
-            dir,
-            change,
-        }
+        Self { nodes: Vec::new(), net: Net::default(), dir, change }
     }
 
     fn options(&self, id: u64) -> Options {
@@ -413,10 +378,7 @@ impl Group {
         match self.nodes.first() {
             None => node.raft.bootstrap(&node.addr.to_string()).await.unwrap(),
             Some(first) => {
-                node.raft
-                    .join(&first.addr.to_string(), &node.addr.to_string())
-                    .await
-                    .unwrap();
+                node.raft.join(&first.addr.to_string(), &node.addr.to_string()).await.unwrap();
             }
         }
         self.nodes.push(node);
@@ -435,10 +397,7 @@ impl Group {
             {
                 return at;
             }
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "no leader: {statuses:?}"
-            );
+            assert!(tokio::time::Instant::now() < deadline, "no leader: {statuses:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -454,11 +413,8 @@ impl Group {
         for node in &self.nodes {
             node.wait_len(len).await;
         }
-        let journals: BTreeMap<Vec<String>, u64> = self
-            .nodes
-            .iter()
-            .map(|n| (n.journal.commands(), n.id()))
-            .collect();
+        let journals: BTreeMap<Vec<String>, u64> =
+            self.nodes.iter().map(|n| (n.journal.commands(), n.id())).collect();
         assert_eq!(journals.len(), 1, "members differ: {journals:?}");
         journals.into_keys().next().unwrap()
     }

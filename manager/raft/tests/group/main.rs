@@ -20,18 +20,12 @@ use tokio::task::JoinSet;
 const FAILOVER_MAX: Duration = Duration::from_millis(1_500);
 
 fn multi() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap()
+    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
 fn run(test: impl Future<Output = ()>) {
     multi().block_on(async {
-        tokio::time::timeout(Duration::from_secs(120), test)
-            .await
-            .expect("the test hangs");
+        tokio::time::timeout(Duration::from_secs(120), test).await.expect("the test hangs");
     });
 }
 
@@ -49,10 +43,7 @@ fn proposals_to_any_member_are_replicated() {
         assert_eq!(group.converged(3).await, ["from 0", "from 1", "from 2"]);
         let status = group.nodes[leader].status();
         assert_eq!(status.members.len(), 3);
-        assert!(
-            status.members.iter().all(|m| m.voter && m.reachable),
-            "{status:?}"
-        );
+        assert!(status.members.iter().all(|m| m.voter && m.reachable), "{status:?}");
     });
 }
 
@@ -77,12 +68,7 @@ fn proposals_run_in_parallel() {
         let group = Group::new(3).await;
         let tasks = (0..300).map(|i| {
             let raft = group.nodes[i % 3].raft.clone();
-            async move {
-                raft.propose(format!("{i}").into_bytes())
-                    .await
-                    .unwrap()
-                    .index
-            }
+            async move { raft.propose(format!("{i}").into_bytes()).await.unwrap().index }
         });
         let mut indexes = futures::future::join_all(tasks).await;
         indexes.sort_unstable();
@@ -133,16 +119,9 @@ fn partitioned_leader_rejects_proposals_and_rejoins() {
         let started_at = Instant::now();
         let refused = leader.raft.propose(b"lost".to_vec()).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
-        assert!(
-            started_at.elapsed() < Duration::from_millis(1_500),
-            "{:?}",
-            started_at.elapsed()
-        );
+        assert!(started_at.elapsed() < Duration::from_millis(1_500), "{:?}", started_at.elapsed());
         let barrier = leader.raft.read_barrier().await;
-        assert!(
-            barrier.is_err(),
-            "a partitioned leader completes a read barrier"
-        );
+        assert!(barrier.is_err(), "a partitioned leader completes a read barrier");
 
         leader.heal();
         group.nodes.push(leader);
@@ -161,9 +140,7 @@ fn returning_follower_causes_no_election() {
         let follower = (leader + 1) % 3;
         let term = group.nodes[leader].status().term;
         group.nodes[follower].cut();
-        group.nodes[follower]
-            .wait("loses the leader", |s| s.leader.is_none())
-            .await;
+        group.nodes[follower].wait("loses the leader", |s| s.leader.is_none()).await;
         let member = group.nodes[follower].id();
         group.nodes[leader]
             .wait("loses the follower", |s| {
@@ -179,11 +156,7 @@ fn returning_follower_causes_no_election() {
         group.converged(20).await;
         group.nodes[leader].propose("after").await;
         assert_eq!(group.leader().await, leader);
-        assert_eq!(
-            group.nodes[leader].status().term,
-            term,
-            "an election was held"
-        );
+        assert_eq!(group.nodes[leader].status().term, term, "an election was held");
     });
 }
 
@@ -244,10 +217,7 @@ fn new_member_receives_snapshot_after_log_purge() {
         group.grow().await;
         group.nodes[2].propose("last").await;
         group.converged(351).await;
-        assert!(
-            group.nodes[1].journal.restores() > 0,
-            "no snapshot was needed"
-        );
+        assert!(group.nodes[1].journal.restores() > 0, "no snapshot was needed");
 
         // An installed snapshot is durable.
         let node = group.nodes.remove(1);
@@ -269,26 +239,15 @@ fn large_states_and_proposals_are_replicated() {
         })
         .await;
         for i in 0..8_u8 {
-            group.nodes[0]
-                .raft
-                .propose(vec![b'a' + i; 3 << 19])
-                .await
-                .unwrap();
+            group.nodes[0].raft.propose(vec![b'a' + i; 3 << 19]).await.unwrap();
         }
         let too_large = group.nodes[0].raft.propose(vec![0; (3 << 19) + 1]).await;
         assert!(matches!(too_large, Err(Error::TooLarge { .. })));
         group.grow().await;
-        group.nodes[1]
-            .raft
-            .propose(vec![b'z'; 3 << 19])
-            .await
-            .unwrap();
+        group.nodes[1].raft.propose(vec![b'z'; 3 << 19]).await.unwrap();
         let all = group.converged(9).await;
         assert!(all.iter().all(|c| c.len() == 3 << 19));
-        assert!(
-            group.nodes[1].journal.restores() > 0,
-            "size did not cause a snapshot"
-        );
+        assert!(group.nodes[1].journal.restores() > 0, "size did not cause a snapshot");
         let node = Node::restart(group.nodes.remove(0).kill().await).await;
         node.wait_len(8).await;
         assert_eq!(node.journal.commands()[..8], all[..8]);
@@ -303,21 +262,10 @@ fn leadership_transfer_is_immediate() {
             let leader = group.leader().await;
             let to = group.nodes[(leader + 1) % 3].id();
             let started_at = Instant::now();
-            group.nodes[leader]
-                .raft
-                .transfer_leadership(Some(to))
-                .await
-                .unwrap();
+            group.nodes[leader].raft.transfer_leadership(Some(to)).await.unwrap();
             group.nodes[leader].propose(&format!("{round}")).await;
-            println!(
-                "transfer_to_first_commit: {} ms",
-                started_at.elapsed().as_millis()
-            );
-            assert!(
-                started_at.elapsed() < FAILOVER_MAX,
-                "{:?}",
-                started_at.elapsed()
-            );
+            println!("transfer_to_first_commit: {} ms", started_at.elapsed().as_millis());
+            assert!(started_at.elapsed() < FAILOVER_MAX, "{:?}", started_at.elapsed());
             let now = group.leader().await;
             assert_eq!(group.nodes[now].id(), to);
         }
@@ -325,11 +273,7 @@ fn leadership_transfer_is_immediate() {
         let follower = &group.nodes[(leader + 1) % 3].raft;
         let refused = follower.transfer_leadership(None).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
-        group.nodes[leader]
-            .raft
-            .transfer_leadership(None)
-            .await
-            .unwrap();
+        group.nodes[leader].raft.transfer_leadership(None).await.unwrap();
         assert_ne!(group.leader().await, leader);
     });
 }
@@ -441,11 +385,7 @@ fn proposals_without_quorum_fail() {
         let started_at = Instant::now();
         let refused = alone.raft.propose(b"x".to_vec()).await;
         assert!(matches!(refused, Err(Error::NoLeader)), "{refused:?}");
-        assert!(
-            started_at.elapsed() < Duration::from_secs(2),
-            "{:?}",
-            started_at.elapsed()
-        );
+        assert!(started_at.elapsed() < Duration::from_secs(2), "{:?}", started_at.elapsed());
         group.nodes.push(alone);
         for node in dead {
             group.nodes.push(Node::restart(node).await);
@@ -465,10 +405,7 @@ fn stopped_member_reports_its_state() {
         let mut status = raft.status();
         node.kill().await;
         let stopped = status.wait_for(|s| s.condition == MemberState::Stopped);
-        tokio::time::timeout(TIMEOUT, stopped)
-            .await
-            .unwrap()
-            .unwrap();
+        tokio::time::timeout(TIMEOUT, stopped).await.unwrap().unwrap();
         assert!(matches!(raft.propose(vec![1]).await, Err(Error::Stopped)));
         assert!(raft.add_member(9, "x").await.is_err());
         assert!(raft.read_barrier().await.is_err());

@@ -15,42 +15,26 @@ fn members_are_added_and_removed() {
         group.grow().await;
         group.grow().await;
         group.grow().await;
-        let status = group.nodes[0].wait("four", |s| {
-            s.members.iter().filter(|m| m.voter).count() == 4
-        });
+        let status =
+            group.nodes[0].wait("four", |s| s.members.iter().filter(|m| m.voter).count() == 4);
         assert_eq!(status.await.members.len(), 4);
 
         // Requested by a follower.
         let leader = group.leader().await;
         let gone = group.nodes.remove((leader + 1) % 4);
         let leader = group.leader().await;
-        group.nodes[(leader + 1) % 3]
-            .raft
-            .remove_member(gone.id())
-            .await
-            .unwrap();
-        let status = gone
-            .wait("is notified", |s| s.condition == MemberState::Removed)
-            .await;
+        group.nodes[(leader + 1) % 3].raft.remove_member(gone.id()).await.unwrap();
+        let status = gone.wait("is notified", |s| s.condition == MemberState::Removed).await;
         assert!(!status.is_leader);
         let refused = gone.raft.propose(b"x".to_vec()).await;
-        assert!(
-            matches!(refused, Err(Error::MemberRemoved { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(Error::MemberRemoved { .. })), "{refused:?}");
 
         // Adding a member twice succeeds; a wrong address and a removed ID fail.
         let raft = &group.nodes[0].raft;
         raft.remove_member(gone.id()).await.unwrap();
-        assert!(matches!(
-            raft.remove_member(999).await,
-            Err(Error::UnknownMember { id: 999 })
-        ));
+        assert!(matches!(raft.remove_member(999).await, Err(Error::UnknownMember { id: 999 })));
         let again = raft.add_member(gone.id(), &gone.addr.to_string()).await;
-        assert!(
-            matches!(again, Err(Error::MemberRemoved { .. })),
-            "{again:?}"
-        );
+        assert!(matches!(again, Err(Error::MemberRemoved { .. })), "{again:?}");
 
         group.nodes[1].propose("two").await;
         assert_eq!(group.converged(2).await, ["one", "two"]);
@@ -69,8 +53,7 @@ fn removed_member_is_notified_when_it_reconnects() {
         let leader = group.leader().await;
         group.nodes[leader].raft.remove_member(id).await.unwrap();
         let back = Node::restart(dead).await;
-        back.wait("is notified", |s| s.condition == MemberState::Removed)
-            .await;
+        back.wait("is notified", |s| s.condition == MemberState::Removed).await;
         let term = group.nodes[leader].status().term;
         group.nodes[leader].propose("undisturbed").await;
         assert_eq!(group.nodes[leader].status().term, term);
@@ -82,17 +65,11 @@ fn leader_transfers_leadership_before_removing_itself() {
     run(async {
         let mut group = Group::new(3).await;
         let leader = group.split().await;
-        leader
-            .raft
-            .remove_member(leader.id())
-            .await
-            .unwrap_or_else(|e| {
-                // The member may learn of its removal before it receives the response.
-                assert!(matches!(e, Error::MemberRemoved { .. }), "{e}");
-            });
-        leader
-            .wait("is notified", |s| s.condition == MemberState::Removed)
-            .await;
+        leader.raft.remove_member(leader.id()).await.unwrap_or_else(|e| {
+            // The member may learn of its removal before it receives the response.
+            assert!(matches!(e, Error::MemberRemoved { .. }), "{e}");
+        });
+        leader.wait("is notified", |s| s.condition == MemberState::Removed).await;
         let at = group.leader().await;
         group.nodes[at].propose("after").await;
         assert_eq!(group.nodes[at].status().members.len(), 2);
@@ -115,22 +92,13 @@ fn removal_that_would_lose_quorum_is_rejected() {
         let dead = dead.kill().await;
         let leader = group.leader().await;
         group.nodes[leader]
-            .wait("misses one", |s| {
-                s.members.iter().any(|m| m.id == dead_id && !m.reachable)
-            })
+            .wait("misses one", |s| s.members.iter().any(|m| m.id == dead_id && !m.reachable))
             .await;
         let alive = group.nodes[1 - leader].id();
         // Requested through a follower, so that the error is transferred.
         let refused = group.nodes[1 - leader].raft.remove_member(alive).await;
-        assert!(
-            matches!(refused, Err(Error::QuorumLoss { .. })),
-            "{refused:?}"
-        );
-        group.nodes[leader]
-            .raft
-            .remove_member(dead_id)
-            .await
-            .unwrap();
+        assert!(matches!(refused, Err(Error::QuorumLoss { .. })), "{refused:?}");
+        group.nodes[leader].raft.remove_member(dead_id).await.unwrap();
         drop(dead);
     });
 }
@@ -140,37 +108,19 @@ fn unreachable_member_cannot_be_added() {
     run(async {
         let group = Group::with(1, |options| options.health_check_ms = 500).await;
         let raft = &group.nodes[0].raft;
-        let unused = std::net::TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap();
+        let unused = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let refused = raft.add_member(5, &unused.to_string()).await;
-        assert!(
-            matches!(refused, Err(Error::Unreachable { .. })),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
         // Accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let started_at = Instant::now();
-        let refused = raft
-            .add_member(5, &silent.local_addr().unwrap().to_string())
-            .await;
-        assert!(
-            matches!(refused, Err(Error::Unreachable { .. })),
-            "{refused:?}"
-        );
+        let refused = raft.add_member(5, &silent.local_addr().unwrap().to_string()).await;
+        assert!(matches!(refused, Err(Error::Unreachable { .. })), "{refused:?}");
         assert!(started_at.elapsed() < Duration::from_secs(3));
         let other = group.fresh(6).await;
         let refused = raft.add_member(5, &other.addr.to_string()).await;
-        assert!(
-            matches!(refused, Err(Error::WrongMember { actual: 6, .. })),
-            "{refused:?}"
-        );
-        assert_eq!(
-            group.nodes[0].status().members.len(),
-            1,
-            "nothing was changed"
-        );
+        assert!(matches!(refused, Err(Error::WrongMember { actual: 6, .. })), "{refused:?}");
+        assert_eq!(group.nodes[0].status().members.len(), 1, "nothing was changed");
     });
 }
 
@@ -185,18 +135,12 @@ fn member_address_can_change() {
         assert_ne!(moved.addr, old_addr);
         let id = moved.id();
         let new_addr = moved.addr.to_string();
-        moved
-            .raft
-            .join(&group.nodes[0].addr.to_string(), &new_addr)
-            .await
-            .unwrap();
+        moved.raft.join(&group.nodes[0].addr.to_string(), &new_addr).await.unwrap();
         group.nodes.push(moved);
         group.nodes[0].propose("found").await;
         group.converged(1).await;
         let status = group.nodes[0].wait("moved", |s| {
-            s.members
-                .iter()
-                .any(|m| m.id == id && m.addr == new_addr && m.voter)
+            s.members.iter().any(|m| m.id == id && m.addr == new_addr && m.voter)
         });
         assert_eq!(status.await.members.len(), 3);
     });

@@ -44,10 +44,7 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
             let is_removed = |status: &swarm_raft::Status| status.condition == MemberState::Removed;
             old.wait("is removed", is_removed).await;
             let refused = old.raft.propose(b"old".to_vec()).await;
-            assert!(
-                matches!(refused, Err(Error::MemberRemoved { .. })),
-                "{refused:?}"
-            );
+            assert!(matches!(refused, Err(Error::MemberRemoved { .. })), "{refused:?}");
             old.kill().await;
         }
 
@@ -58,9 +55,7 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
         let transferred = survivor.raft.transfer_leadership(Some(new.id())).await;
         transferred.unwrap();
         group.nodes.extend([survivor, new]);
-        group.nodes[1]
-            .wait("leads", |status| status.is_leader)
-            .await;
+        group.nodes[1].wait("leads", |status| status.is_leader).await;
         group.nodes[1].propose("new").await;
         expected.push("new".to_owned());
         assert_eq!(group.converged(expected.len()).await, expected);
@@ -84,11 +79,8 @@ fn new_group_continues_after_a_snapshot() {
         for number in 0..5 {
             group.nodes[0].propose(&format!("{number}")).await;
         }
-        let seed = || Seed {
-            index: 1_000,
-            state: group.nodes[0].journal.snapshot()(),
-            removed: vec![1],
-        };
+        let seed =
+            || Seed { index: 1_000, state: group.nodes[0].journal.snapshot()(), removed: vec![1] };
         let (state, again) = (seed(), seed());
         let (options, addr, net) = group.fresh(9).await.kill().await;
         let created = create_group(options.clone(), addr.to_string(), state, first("restored"));

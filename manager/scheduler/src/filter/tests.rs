@@ -50,11 +50,7 @@ fn only_ready_and_active_nodes_accept_tasks() {
         let mut node = node(1);
         node.status.state = state;
         node.spec.availability = availability;
-        assert_eq!(
-            check(&TaskSpec::default(), &node, &[]),
-            expected,
-            "{state} {availability}"
-        );
+        assert_eq!(check(&TaskSpec::default(), &node, &[]), expected, "{state} {availability}");
     }
 }
 
@@ -74,10 +70,7 @@ fn reservations_are_held_until_task_ends() {
     let held = Arc::new(reserving(3, 1));
     let on_node = |state, desired| {
         let task = placed(1, SERVICE, &held, 1, state);
-        vec![Task {
-            desired_state: desired,
-            ..task
-        }]
+        vec![Task { desired_state: desired, ..task }]
     };
     use TaskState::{Assigned, Failed, Pending, Running, Shutdown};
     let table = [
@@ -85,36 +78,18 @@ fn reservations_are_held_until_task_ends() {
         (reserving(5, 0), vec![], Err(Filter::Resource)),
         (reserving(0, 5), vec![], Err(Filter::Resource)),
         (reserving(1, 3), on_node(Running, Running), Ok(())),
-        (
-            reserving(2, 0),
-            on_node(Running, Running),
-            Err(Filter::Resource),
-        ),
-        (
-            reserving(0, 4),
-            on_node(Assigned, Running),
-            Err(Filter::Resource),
-        ),
+        (reserving(2, 0), on_node(Running, Running), Err(Filter::Resource)),
+        (reserving(0, 4), on_node(Assigned, Running), Err(Filter::Resource)),
         // Desired state is SHUTDOWN, but it is still running.
-        (
-            reserving(2, 0),
-            on_node(Running, Shutdown),
-            Err(Filter::Resource),
-        ),
+        (reserving(2, 0), on_node(Running, Shutdown), Err(Filter::Resource)),
         (reserving(4, 4), on_node(Failed, Running), Ok(())),
         (reserving(4, 4), on_node(Pending, Running), Ok(())),
     ];
     for (spec, tasks, expected) in table {
         assert_eq!(check(&spec, &node(1), &tasks), expected, "{tasks:?}");
     }
-    let without_description = Node {
-        description: None,
-        ..node(1)
-    };
-    assert_eq!(
-        check(&reserving(1, 0), &without_description, &[]),
-        Err(Filter::Resource)
-    );
+    let without_description = Node { description: None, ..node(1) };
+    assert_eq!(check(&reserving(1, 0), &without_description, &[]), Err(Filter::Resource));
     assert_eq!(
         check(&reserving(0, 0), &without_description, &[]),
         Ok(()),
@@ -148,16 +123,10 @@ fn all_constraints_must_match() {
         (vec![], Ok(())),
         (vec!["node.labels.zone==a"], Ok(())),
         (vec!["node.labels.zone==a", "node.labels.disk==ssd"], Ok(())),
-        (
-            vec!["node.labels.zone==a", "node.labels.disk==hdd"],
-            Err(Filter::Constraint),
-        ),
+        (vec!["node.labels.zone==a", "node.labels.disk==hdd"], Err(Filter::Constraint)),
         // The control API rejects invalid constraints. A stored one never means "any node".
         (vec!["node.labels.zone=a"], Err(Filter::Constraint)),
-        (
-            vec!["node.labels.zone==a", "node.labels.zone~=a"],
-            Err(Filter::Constraint),
-        ),
+        (vec!["node.labels.zone==a", "node.labels.zone~=a"], Err(Filter::Constraint)),
     ] {
         let spec = spec(|spec| {
             spec.placement.constraints = constraints.iter().map(|&c| c.into()).collect();
@@ -180,26 +149,13 @@ fn any_platform_must_match() {
         (vec![("linux", "arm64"), ("linux", "amd64")], Ok(())),
     ] {
         let spec = spec(|spec| {
-            spec.placement.platforms = platforms
-                .iter()
-                .map(|&(os, arch)| Platform::new(os, arch))
-                .collect();
+            spec.placement.platforms =
+                platforms.iter().map(|&(os, arch)| Platform::new(os, arch)).collect();
         });
         assert_eq!(check(&spec, &node(1), &[]), expected, "{platforms:?}");
-        let without_description = Node {
-            description: None,
-            ..node(1)
-        };
-        let expected = if platforms.is_empty() {
-            Ok(())
-        } else {
-            Err(Filter::Platform)
-        };
-        assert_eq!(
-            check(&spec, &without_description, &[]),
-            expected,
-            "{platforms:?}"
-        );
+        let without_description = Node { description: None, ..node(1) };
+        let expected = if platforms.is_empty() { Ok(()) } else { Err(Filter::Platform) };
+        assert_eq!(check(&spec, &without_description, &[]), expected, "{platforms:?}");
     }
 }
 
@@ -208,26 +164,14 @@ fn active_tasks_count_towards_max_replicas() {
     use TaskState::{Complete, Failed, Running, Shutdown};
     let two = Arc::new(spec(|spec| spec.placement.max_replicas = 2));
     let running = |number, service| placed(number, service, &two, 1, Running);
-    let given_up = Task {
-        desired_state: Shutdown,
-        ..running(2, SERVICE)
-    };
+    let given_up = Task { desired_state: Shutdown, ..running(2, SERVICE) };
     for (tasks, expected) in [
         (vec![running(1, SERVICE)], Ok(())),
-        (
-            vec![running(1, SERVICE), running(2, SERVICE)],
-            Err(Filter::MaxReplicas),
-        ),
+        (vec![running(1, SERVICE), running(2, SERVICE)], Err(Filter::MaxReplicas)),
         (vec![running(1, SERVICE), running(2, 9)], Ok(())),
         (vec![running(1, SERVICE), given_up], Ok(())),
-        (
-            vec![running(1, SERVICE), placed(2, SERVICE, &two, 1, Failed)],
-            Ok(()),
-        ),
-        (
-            vec![running(1, SERVICE), placed(2, SERVICE, &two, 1, Complete)],
-            Ok(()),
-        ),
+        (vec![running(1, SERVICE), placed(2, SERVICE, &two, 1, Failed)], Ok(())),
+        (vec![running(1, SERVICE), placed(2, SERVICE, &two, 1, Complete)], Ok(())),
     ] {
         assert_eq!(check(&two, &node(1), &tasks), expected, "{tasks:?}");
     }
@@ -295,10 +239,7 @@ fn explanation_is_ordered_by_frequency() {
 
 #[test]
 fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
-    let keys = [TrustedKey {
-        scope: "example.com".into(),
-        ..TrustedKey::default()
-    }];
+    let keys = [TrustedKey { scope: "example.com".into(), ..TrustedKey::default() }];
     for (image, level, expected) in [
         ("web:1", TRUST_LEVEL - 1, Ok(())),
         ("example.com/web:1", TRUST_LEVEL - 1, Err(Filter::Version)),
@@ -309,9 +250,7 @@ fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
         node.description.get_or_insert_default().feature_level = level;
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &spec, &[]);
         let loads = Loads::default();
-        let checked = requirements
-            .trusting(&keys, &spec)
-            .check(PlannedNode::new(&node, &loads));
+        let checked = requirements.trusting(&keys, &spec).check(PlannedNode::new(&node, &loads));
         assert_eq!(checked, expected, "{image} at level {level}");
     }
 }

@@ -76,9 +76,8 @@ impl Planner for VolumeMover {
         let imported = self.next_replacement(context);
         has_changed |= imported.is_some();
         if let Some(cluster) = state.cluster().filter(|_| has_changed) {
-            let moves = kept
-                .into_iter()
-                .map(|(moving, next)| next.unwrap_or_else(|| moving.clone()));
+            let moves =
+                kept.into_iter().map(|(moving, next)| next.unwrap_or_else(|| moving.clone()));
             let cluster = Cluster {
                 volume_moves: moves.chain(imported).collect(),
                 feature_level: cluster.feature_level.max(VOLUME_MOVE_LEVEL),
@@ -123,9 +122,7 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
         MovePhase::Stopping => switch(state, &mut next),
         MovePhase::Switched | MovePhase::Canceled => {
             next.pending.retain(|id| {
-                state
-                    .node(*id)
-                    .is_some_and(|node| step(node, moving.id) != MoveStep::Finished)
+                state.node(*id).is_some_and(|node| step(node, moving.id) != MoveStep::Finished)
             });
             Ok(())
         }
@@ -133,10 +130,7 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
     if let Err(error) = advanced {
         cancel(&mut next, error);
     }
-    (next != *moving).then_some(VolumeMove {
-        changed_at: now,
-        ..next
-    })
+    (next != *moving).then_some(VolumeMove { changed_at: now, ..next })
 }
 
 fn cancel(moving: &mut VolumeMove, mut error: String) {
@@ -167,12 +161,12 @@ pub fn cancel_move(
             moving.changed_at = now;
             Ok(moving.id)
         }
-        (Some(_), Some(_)) => Err(format!(
-            "several volumes {volume} are moving: select one with --from"
-        )),
-        (None, _) => Err(format!(
-            "volume {volume} is not moving, or has already switched to its target"
-        )),
+        (Some(_), Some(_)) => {
+            Err(format!("several volumes {volume} are moving: select one with --from"))
+        }
+        (None, _) => {
+            Err(format!("volume {volume} is not moving, or has already switched to its target"))
+        }
     }
 }
 
@@ -181,9 +175,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
     let source = connected(state, moving.from)?;
     let target = working_target(state, moving)?;
     // After an election, nodes are unknown until they connect.
-    let are_ready = [source, target]
-        .iter()
-        .all(|node| node.status.state == NodeState::Ready);
+    let are_ready = [source, target].iter().all(|node| node.status.state == NodeState::Ready);
     if !are_ready || step(target, moving.id) != MoveStep::CaughtUp {
         return Ok(());
     }
@@ -195,9 +187,7 @@ fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<
             return Ok(());
         }
         let name = target.hostname();
-        return Err(format!(
-            "node {name} has not received image {image}: its log has the reason"
-        ));
+        return Err(format!("node {name} has not received image {image}: its log has the reason"));
     }
     moving.phase = MovePhase::Stopping;
     moving.tasks = tasks_with_volumes(state, source, moving);
@@ -229,9 +219,7 @@ fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
 /// A node that may still take part in a move.
 fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
     let name = hostname(state, id);
-    let node = state
-        .node(id)
-        .ok_or_else(|| format!("node {name} was removed"))?;
+    let node = state.node(id).ok_or_else(|| format!("node {name} was removed"))?;
     if !supports(node, VOLUME_MOVE_LEVEL) {
         return Err(format!("node {name} now runs an earlier version"));
     }
@@ -266,9 +254,7 @@ fn same_group<'s>(
 ) -> Result<Group<'s>, String> {
     let group = Group::of(state, source, moving.volumes.clone())?;
     if let Some(other) = group.volumes.difference(&moving.volumes).next() {
-        return Err(format!(
-            "a service now also needs volume {other}: try again"
-        ));
+        return Err(format!("a service now also needs volume {other}: try again"));
     }
     Ok(group)
 }

@@ -54,17 +54,12 @@ pub fn plan_move(
         ));
     }
     if request.to == Some(source.id) {
-        return Err(format!(
-            "volume {volume} is already on node {}",
-            source.hostname()
-        ));
+        return Err(format!("volume {volume} is already on node {}", source.hostname()));
     }
     check_node(source).map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
     let group = Group::of(state, source, [volume.to_owned()].into())?;
-    if let Some(other) = group
-        .volumes
-        .iter()
-        .find(|name| unfinished(state, source.id, name).is_some())
+    if let Some(other) =
+        group.volumes.iter().find(|name| unfinished(state, source.id, name).is_some())
     {
         return Err(format!(
             "a task needs volume {volume} together with {other}, whose move has not ended: try again later"
@@ -93,9 +88,7 @@ pub fn plan_move(
 /// The volumes that must leave a node so that their services can run without it.
 #[must_use]
 pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
-    let mounts = state
-        .services()
-        .flat_map(|service| named_volumes(&service.spec.task));
+    let mounts = state.services().flat_map(|service| named_volumes(&service.spec.task));
     let mounts: Vec<_> = mounts.filter(|mount| !is_of_one_node(mount)).collect();
     let mut names = &needed_volumes(state, node) & &volumes_of(state, node);
     names.retain(|name| mounts.iter().any(|mount| can_name(&mount.source, name)));
@@ -110,18 +103,13 @@ fn unfinished<'s>(state: &'s State, node: NodeId, volume: &str) -> Option<&'s Vo
 
 fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, String> {
     let volume = request.volume;
-    let nodes = state
-        .nodes()
-        .filter(|node| request.from.is_none_or(|from| from == node.id));
-    let holders: Vec<_> = nodes
-        .filter(|node| volumes_of(state, node).contains(volume))
-        .collect();
+    let nodes = state.nodes().filter(|node| request.from.is_none_or(|from| from == node.id));
+    let holders: Vec<_> = nodes.filter(|node| volumes_of(state, node).contains(volume)).collect();
     match (holders.as_slice(), request.from) {
         (&[only], _) => Ok(only.as_ref()),
-        ([], Some(from)) => Err(format!(
-            "node {} has no volume {volume} of its own",
-            hostname(state, from)
-        )),
+        ([], Some(from)) => {
+            Err(format!("node {} has no volume {volume} of its own", hostname(state, from)))
+        }
         ([], None) => Err(format!("no node has a volume {volume} of its own")),
         (several, _) => {
             let names = several.iter().take(REASONS_MAX).map(|node| node.hostname());
@@ -135,17 +123,14 @@ fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, St
 }
 
 fn target(state: &State, group: &Group<'_>, requested: Option<NodeId>) -> Result<NodeId, String> {
-    let nodes = state
-        .nodes()
-        .filter(|node| requested.is_none_or(|to| to == node.id));
+    let nodes = state.nodes().filter(|node| requested.is_none_or(|to| to == node.id));
     let (mut suitable, mut reasons) = (vec![], vec![]);
     for node in nodes.filter(|node| node.id != group.source) {
         let mut names = group.volumes.iter();
         let checked = match names.find(|name| unfinished(state, node.id, name).is_some()) {
-            Some(name) => Err(format!(
-                "node {} has not finished a move of volume {name}",
-                node.hostname()
-            )),
+            Some(name) => {
+                Err(format!("node {} has not finished a move of volume {name}", node.hostname()))
+            }
             None => group.check_target(state, node),
         };
         match checked {
@@ -200,10 +185,7 @@ impl<'s> Group<'s> {
         mut volumes: BTreeSet<String>,
     ) -> Result<Self, String> {
         let (mut others, mut users) = (all_users(state, source), vec![]);
-        while let Some(index) = others
-            .iter()
-            .position(|user| !user.volumes.is_disjoint(&volumes))
-        {
+        while let Some(index) = others.iter().position(|user| !user.volumes.is_disjoint(&volumes)) {
             let user = others.swap_remove(index);
             if user.service.spec.mode.is_global() || named_volumes(user.spec).any(is_of_one_node) {
                 let (service, node) = (&user.service.spec.name, source.hostname());
@@ -223,11 +205,7 @@ impl<'s> Group<'s> {
             volumes.extend(user.volumes.iter().cloned());
             users.push(user);
         }
-        Ok(Self {
-            volumes,
-            source: source.id,
-            users,
-        })
+        Ok(Self { volumes, source: source.id, users })
     }
 
     /// Checks that a node can take the volumes and their tasks. Returns the number of its own tasks.
@@ -235,23 +213,16 @@ impl<'s> Group<'s> {
         check_node(node)?;
         let name = node.hostname();
         if node.spec.availability != Availability::Active {
-            return Err(format!(
-                "the availability of node {name} is {}",
-                node.spec.availability
-            ));
+            return Err(format!("the availability of node {name} is {}", node.spec.availability));
         }
         let mut described = node.description.iter().flat_map(|found| &found.volumes);
         if let Some(volume) = described.find(|volume| self.volumes.contains(&volume.name)) {
             return Err(format!("node {name} already has a volume {}", volume.name));
         }
         let mut loads = Loads::default();
-        state
-            .tasks_on_node(node.id)
-            .for_each(|task| loads.add(task));
+        state.tasks_on_node(node.id).for_each(|task| loads.add(task));
         let view = PlannedNode::new(node, &loads);
-        let keys = state
-            .cluster()
-            .map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
+        let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         for user in &self.users {
             let needs = Requirements::new(user.service.id, user.spec, user.host_ports)
                 .trusting(keys, user.spec);
@@ -283,11 +254,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
             let present_spec = &service.spec.task;
             let is_up_to_date = task.spec.is_same_work(present_spec)
                 && all_match(&present_spec.placement.constraints, node);
-            let spec = if task.is_runnable() && !is_up_to_date {
-                &task.spec
-            } else {
-                present_spec
-            };
+            let spec = if task.is_runnable() && !is_up_to_date { &task.spec } else { present_spec };
             users.push(User {
                 service,
                 spec,
@@ -300,10 +267,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
             });
         }
     }
-    for service in state
-        .services()
-        .filter(|service| !service.spec.mode.is_global())
-    {
+    for service in state.services().filter(|service| !service.spec.mode.is_global()) {
         let names = named_volumes(&service.spec.task).map(|mount| mount.source.clone());
         users.push(User {
             service,

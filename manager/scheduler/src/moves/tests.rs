@@ -36,10 +36,7 @@ impl Bench {
         running.status.container_status = Some(ContainerStatus::default());
         let mut actions = vec![Action::Create(types::testing::cluster().into())];
         actions.extend((1..=3).map(|number| Action::Create(node(number).into())));
-        actions.extend([
-            Action::Create(service.into()),
-            Action::Create(running.into()),
-        ]);
+        actions.extend([Action::Create(service.into()), Action::Create(running.into())]);
         bench.apply(actions);
         bench.has_volumes(1, &["db", "other", "wal"]);
         bench
@@ -48,9 +45,7 @@ impl Bench {
     fn apply(&mut self, actions: Vec<Action>) {
         let index = self.0.version().index + 1;
         let now = Timestamp::from_secs(1000);
-        self.0
-            .apply(Version { index }, &Transaction { now, actions })
-            .unwrap();
+        self.0.apply(Version { index }, &Transaction { now, actions }).unwrap();
     }
 
     fn node_is(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
@@ -66,10 +61,7 @@ impl Bench {
     }
 
     fn has_volumes(&mut self, number: u128, names: &[&str]) {
-        let volume = |name: &&str| NodeVolume {
-            name: (*name).to_owned(),
-            ..NodeVolume::default()
-        };
+        let volume = |name: &&str| NodeVolume { name: (*name).to_owned(), ..NodeVolume::default() };
         self.node_is(number, |node| {
             node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();
         });
@@ -91,11 +83,8 @@ impl Bench {
 
     /// Starts a move of `db` whose ID is the number of its target.
     fn start(&mut self, to: u8) -> Result<(), String> {
-        let request = MoveRequest {
-            volume: "db",
-            from: None,
-            to: Some(NodeId::from_number(to.into())),
-        };
+        let request =
+            MoveRequest { volume: "db", from: None, to: Some(NodeId::from_number(to.into())) };
         let planned = plan_move(&self.0, request, to.into(), Timestamp::from_secs(1000))?;
         let mut cluster = Cluster::clone(self.0.cluster().unwrap());
         if !cluster.volume_moves.contains(&planned) {
@@ -106,17 +95,9 @@ impl Bench {
     }
 
     fn cancel(&mut self) -> Result<(), String> {
-        let request = MoveRequest {
-            volume: "wal",
-            from: None,
-            to: None,
-        };
+        let request = MoveRequest { volume: "wal", from: None, to: None };
         let mut cluster = Cluster::clone(self.0.cluster().unwrap());
-        cancel_move(
-            &mut cluster.volume_moves,
-            request,
-            Timestamp::from_secs(1000),
-        )?;
+        cancel_move(&mut cluster.volume_moves, request, Timestamp::from_secs(1000))?;
         self.apply(vec![Action::Update(cluster.into())]);
         Ok(())
     }
@@ -125,11 +106,7 @@ impl Bench {
     fn reports(&mut self, number: u128, step: MoveStep) {
         let id = self.latest().id;
         self.node_is(number, |node| {
-            let report = MoveReport {
-                id,
-                step,
-                ..MoveReport::default()
-            };
+            let report = MoveReport { id, step, ..MoveReport::default() };
             node.description.as_mut().unwrap().volume_moves = vec![report];
         });
         self.settle(1000);
@@ -138,10 +115,7 @@ impl Bench {
     /// Ends task 1, and creates its successor.
     fn replace_task(&mut self) {
         let old = Task::clone(self.0.task(TaskId::from_number(1)).unwrap());
-        let successor = Task {
-            slot: 1,
-            ..task(2, 1, &old.spec)
-        };
+        let successor = Task { slot: 1, ..task(2, 1, &old.spec) };
         let mut status = old.status.clone();
         status.state = TaskState::Shutdown;
         let (task, desired) = (old.id, TaskState::Shutdown);
@@ -155,17 +129,12 @@ impl Bench {
 
     /// Runs both loops as a new leader does.
     fn settle(&mut self, secs: u64) {
-        let planners: [Box<dyn Planner>; 2] = [
-            Box::new(VolumeMover::default()),
-            Box::new(Scheduler::default()),
-        ];
+        let planners: [Box<dyn Planner>; 2] =
+            [Box::new(VolumeMover::default()), Box::new(Scheduler::default())];
         for mut planner in planners {
             planner.resync(&self.0);
-            let mut context = PlanContext {
-                state: &self.0,
-                now: Timestamp::from_secs(secs),
-                ids: &mut OsRandom,
-            };
+            let mut context =
+                PlanContext { state: &self.0, now: Timestamp::from_secs(secs), ids: &mut OsRandom };
             let actions = planner.plan(&mut context).transactions.concat();
             self.apply(actions);
         }
@@ -194,26 +163,13 @@ impl Bench {
 fn move_is_refused_if_a_task_could_not_follow() {
     type Edit = fn(&mut Bench);
     let table: [(Edit, &str); 7] = [
+        (|bench| bench.node_is(1, |node| node.status.state = NodeState::Down), "node n1 is down"),
+        (|bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain), "is drain"),
         (
-            |bench| bench.node_is(1, |node| node.status.state = NodeState::Down),
-            "node n1 is down",
-        ),
-        (
-            |bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain),
-            "is drain",
-        ),
-        (
-            |bench| {
-                bench.node_is(2, |node| {
-                    node.description.as_mut().unwrap().feature_level = 4
-                })
-            },
+            |bench| bench.node_is(2, |node| node.description.as_mut().unwrap().feature_level = 4),
             "newer version",
         ),
-        (
-            |bench| bench.has_volumes(2, &["wal"]),
-            "already has a volume wal",
-        ),
+        (|bench| bench.has_volumes(2, &["wal"]), "already has a volume wal"),
         (
             |bench| bench.service_is(|service| service.spec.mode = ServiceMode::Global {}),
             "is global",
@@ -270,10 +226,7 @@ fn copy_is_valid_only_when_it_is_verified_and_the_task_has_ended() {
     assert_eq!(bench.latest().phase, MovePhase::Stopping);
 
     let mut bench = Bench::stopped();
-    assert_eq!(
-        (bench.latest().phase, bench.successor()),
-        (MovePhase::Stopping, None)
-    );
+    assert_eq!((bench.latest().phase, bench.successor()), (MovePhase::Stopping, None));
     bench.reports(2, MoveStep::Verified);
     assert_eq!(bench.successor(), Some(NodeId::from_number(2)));
 }
@@ -306,17 +259,11 @@ fn source_with_an_old_copy_never_gets_the_task() {
     bench.node_is(1, |node| node.status.state = NodeState::Ready);
     bench.node_is(2, |node| node.status.state = NodeState::Down);
     bench.settle(100_000);
-    let next = Task {
-        slot: 1,
-        ..task(3, 1, &bench.0.task(TaskId::from_number(1)).unwrap().spec)
-    };
+    let next = Task { slot: 1, ..task(3, 1, &bench.0.task(TaskId::from_number(1)).unwrap().spec) };
     bench.apply(vec![Action::Create(next.into())]);
     bench.settle(100_000);
     let waiting = &bench.0.task(TaskId::from_number(3)).unwrap().status.err;
-    assert_eq!(
-        waiting,
-        "waiting for volumes db, wal on node n2, which is down"
-    );
+    assert_eq!(waiting, "waiting for volumes db, wal on node n2, which is down");
     let source = bench.0.node(NodeId::from_number(1)).unwrap();
     assert!(needed_volumes(&bench.0, source).is_empty());
 }
@@ -329,10 +276,7 @@ fn move_is_stored_as_long_as_tasks_follow_it() {
             bench.start(3).unwrap();
             bench.reports(3, MoveStep::CaughtUp);
             let successor = store::ObjectId::Task(TaskId::from_number(2));
-            bench.apply(vec![Action::Remove {
-                id: successor,
-                version: None,
-            }]);
+            bench.apply(vec![Action::Remove { id: successor, version: None }]);
         }
         bench.reports(to, MoveStep::Verified);
         bench.has_volumes(to - 1, &[]);

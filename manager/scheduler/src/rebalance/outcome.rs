@@ -59,24 +59,13 @@ pub(super) fn outcome(
         Some(status) if status.state.is_terminal() => failed("its replacement has ended"),
         Some(status) if status.state == TaskState::Running && has_left => {
             let is_busy = now.since(status.applied_at) < config.delay;
-            let until = status.applied_at.plus(if is_busy {
-                config.delay
-            } else {
-                config.monitor
-            });
-            if now < until {
-                Outcome::Open { is_busy, until }
-            } else {
-                Outcome::Done
-            }
+            let until = status.applied_at.plus(if is_busy { config.delay } else { config.monitor });
+            if now < until { Outcome::Open { is_busy, until } } else { Outcome::Done }
         }
         _ if now.since(moving.started_at) >= START_MAX => {
             failed("its replacement did not run within ten minutes")
         }
-        _ => Outcome::Open {
-            is_busy: true,
-            until: moving.started_at.plus(START_MAX),
-        },
+        _ => Outcome::Open { is_busy: true, until: moving.started_at.plus(START_MAX) },
     }
 }
 

@@ -28,9 +28,7 @@ pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
             Some(format!("its data is in volume {}", mount.source))
         }
         Some(mount) => Some(format!("it can write to {} on its node", mount.source)),
-        None => service
-            .is_changing()
-            .then(|| "its update has not ended".to_owned()),
+        None => service.is_changing().then(|| "its update has not ended".to_owned()),
     }
 }
 
@@ -38,14 +36,11 @@ pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
 #[must_use]
 pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'s Task, NodeId)> {
     let mut projection = Projection::new(state);
-    let open = services
-        .iter()
-        .map(|it| Movable::new(state, it, &it.rebalancing.moves));
+    let open = services.iter().map(|it| Movable::new(state, it, &it.rebalancing.moves));
     let mut open: Vec<_> = open.collect();
     let started = services.iter().flat_map(|it| &it.rebalancing.moves);
-    let mut moves: Vec<_> = started
-        .filter_map(|it| Some((&**state.task(it.task)?, it.to)))
-        .collect();
+    let mut moves: Vec<_> =
+        started.filter_map(|it| Some((&**state.task(it.task)?, it.to))).collect();
     for _ in 0..ROUNDS_MAX {
         open.retain_mut(|movable| {
             let next = movable.next(&projection, &|_| true);
@@ -65,25 +60,17 @@ pub(super) struct Projection<'s> {
 
 impl<'s> Projection<'s> {
     pub(super) fn new(state: &'s State) -> Self {
-        let mut this = Self {
-            state,
-            loads: Loads::default(),
-            arrivals: HashMap::new(),
-        };
+        let mut this = Self { state, loads: Loads::default(), arrivals: HashMap::new() };
         state.tasks().for_each(|task| this.loads.add(task));
         for service in state.services() {
             for moving in &service.rebalancing.moves {
-                let live = state
-                    .tasks_in_slot(service.id, moving.slot)
-                    .filter(|it| it.is_runnable());
+                let live =
+                    state.tasks_in_slot(service.id, moving.slot).filter(|it| it.is_runnable());
                 let (old, new): (Vec<_>, Vec<_>) = live.partition(|it| it.id == moving.task);
                 if let Some(old) = old.first() {
                     new.iter().for_each(|task| this.loads.remove(task));
                     this.start(old, moving.to);
-                } else if new
-                    .iter()
-                    .any(|task| task.status.state < TaskState::Running)
-                {
+                } else if new.iter().any(|task| task.status.state < TaskState::Running) {
                     *this.arrivals.entry(moving.to).or_default() += 1;
                 }
             }
@@ -94,10 +81,7 @@ impl<'s> Projection<'s> {
     pub(super) fn start(&mut self, task: &Task, to: NodeId) {
         self.loads.remove(task);
         // It keeps its resources and ports until it has stopped.
-        self.loads.add(&Task {
-            desired_state: TaskState::Shutdown,
-            ..task.clone()
-        });
+        self.loads.add(&Task { desired_state: TaskState::Shutdown, ..task.clone() });
         self.loads.claim(to, task);
         *self.arrivals.entry(to).or_default() += 1;
     }
@@ -117,10 +101,7 @@ pub(super) struct Movable<'s> {
 impl<'s> Movable<'s> {
     pub(super) fn new(state: &'s State, service: &'s Service, started: &[TaskMove]) -> Self {
         let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
-        for task in state
-            .tasks_of_service(service.id)
-            .filter(|it| it.is_runnable())
-        {
+        for task in state.tasks_of_service(service.id).filter(|it| it.is_runnable()) {
             slots.entry(task.slot).or_default().push(task);
         }
         for moving in started {
@@ -147,19 +128,15 @@ impl<'s> Movable<'s> {
     ) -> Option<(&'s Task, NodeId)> {
         let (state, loads) = (projection.state, &projection.loads);
         let ranking = Ranking::new(self.service, projection);
-        let sources = self
-            .by_node
-            .iter()
-            .filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)));
+        let sources =
+            self.by_node.iter().filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)));
         let mut sources: Vec<_> = sources.collect();
         sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.without(node, node)));
         let spec = &self.service.spec.task;
         let keys = state.cluster().map_or(&[][..], |it| &it.spec.trusted_keys);
         let mut tried = std::collections::HashSet::new();
         // The other nodes of a branch have even less to gain than its busiest one.
-        for (from, task) in sources
-            .into_iter()
-            .filter(|(node, _)| tried.insert(ranking.path(node)))
+        for (from, task) in sources.into_iter().filter(|(node, _)| tried.insert(ranking.path(node)))
         {
             let needs =
                 Requirements::new(task.service_id, spec, &task.host_ports).trusting(keys, spec);
@@ -191,16 +168,9 @@ struct Ranking<'a> {
 
 impl<'a> Ranking<'a> {
     fn new(service: &'a Service, projection: &'a Projection<'_>) -> Self {
-        let mut this = Self {
-            service,
-            loads: &projection.loads,
-            branches: HashMap::new(),
-        };
+        let mut this = Self { service, loads: &projection.loads, branches: HashMap::new() };
         for (id, count) in projection.loads.nodes_of(service.id) {
-            let path = projection
-                .state
-                .node(id)
-                .map_or(vec![], |node| this.path(node));
+            let path = projection.state.node(id).map_or(vec![], |node| this.path(node));
             for depth in 1..=path.len() {
                 *this.branches.entry(path[..depth].to_vec()).or_default() += count;
             }
@@ -217,19 +187,13 @@ impl<'a> Ranking<'a> {
     fn without(&self, node: &'a Node, from: &'a Node) -> (Vec<u64>, u64, u64) {
         let (path, left) = (self.path(node), self.path(from));
         let branches = (1..=path.len()).map(|depth| {
-            let count = self
-                .branches
-                .get(&path[..depth])
-                .copied()
-                .unwrap_or_default();
+            let count = self.branches.get(&path[..depth]).copied().unwrap_or_default();
             count.saturating_sub(u64::from(path[..depth] == left[..depth]))
         });
         let own = u64::from(node.id == from.id);
         (
             branches.collect(),
-            self.loads
-                .tasks_of(self.service.id, node.id)
-                .saturating_sub(own),
+            self.loads.tasks_of(self.service.id, node.id).saturating_sub(own),
             self.loads.live(node.id).saturating_sub(own),
         )
     }

@@ -31,24 +31,15 @@ impl Bench {
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        let version = Version {
-            index: self.state.version().index + 1,
-        };
-        let transaction = Transaction {
-            now: self.now,
-            actions,
-        };
+        let version = Version { index: self.state.version().index + 1 };
+        let transaction = Transaction { now: self.now, actions };
         for change in self.state.apply(version, &transaction).unwrap() {
             self.scheduler.observe(&change);
         }
     }
 
     fn plan(&mut self) -> Vec<Action> {
-        let mut context = PlanContext {
-            state: &self.state,
-            now: self.now,
-            ids: &mut OsRandom,
-        };
+        let mut context = PlanContext { state: &self.state, now: self.now, ids: &mut OsRandom };
         self.scheduler.plan(&mut context).transactions.concat()
     }
 
@@ -91,26 +82,18 @@ fn ignored_assignment_is_planned_again() {
     let mut bench = Bench::new(2);
     bench.apply(vec![Action::Create(task(1, 1, &spec(|_| {})).into())]);
     let decided = bench.plan();
-    let [Action::TaskAssign { node, .. }] = decided.as_slice() else {
-        panic!("{decided:?}")
-    };
+    let [Action::TaskAssign { node, .. }] = decided.as_slice() else { panic!("{decided:?}") };
     let gone = *node;
     bench.apply(vec![Action::NodeStatus {
         node: gone,
-        status: types::node::NodeStatus {
-            state: NodeState::Down,
-            ..Default::default()
-        },
+        status: types::node::NodeStatus { state: NodeState::Down, ..Default::default() },
         description: None,
     }]);
     bench.apply(decided);
     assert_eq!(bench.status(1).0, TaskState::Pending);
     bench.step();
     assert_eq!(bench.status(1).0, TaskState::Assigned);
-    assert_ne!(
-        bench.state.task(TaskId::from_number(1)).unwrap().node_id,
-        Some(gone)
-    );
+    assert_ne!(bench.state.task(TaskId::from_number(1)).unwrap().node_id, Some(gone));
 }
 
 #[test]
@@ -123,9 +106,7 @@ fn unschedulable_task_reports_reason_once() {
     assert_eq!(bench.status(1), (TaskState::Pending, why));
     assert_eq!(bench.plan(), []);
     // A change that does not affect the result does not repeat the message.
-    bench.node_is(1, |node| {
-        drop(node.spec.labels.insert("a".into(), "b".into()))
-    });
+    bench.node_is(1, |node| drop(node.spec.labels.insert("a".into(), "b".into())));
     assert_eq!(bench.plan(), []);
     bench.node_is(1, |node| {
         node.description.as_mut().unwrap().resources.nano_cpus = 8_000_000_000;
@@ -142,14 +123,8 @@ fn released_resources_are_reused() {
     bench.apply(tasks.to_vec());
     bench.step();
     assert_eq!(bench.status(2).0, TaskState::Pending);
-    let ended = TaskStatus {
-        state: TaskState::Failed,
-        ..TaskStatus::default()
-    };
-    bench.apply(vec![Action::TaskStatus {
-        task: TaskId::from_number(1),
-        status: ended,
-    }]);
+    let ended = TaskStatus { state: TaskState::Failed, ..TaskStatus::default() };
+    bench.apply(vec![Action::TaskStatus { task: TaskId::from_number(1), status: ended }]);
     bench.step();
     assert_eq!(bench.status(2).0, TaskState::Assigned);
 }
@@ -170,16 +145,10 @@ fn preassigned_tasks_run_only_on_their_node() {
     bench.step();
     let confirmed = bench.state.task(TaskId::from_number(1)).unwrap();
     assert_eq!(confirmed.node_id, Some(NodeId::from_number(2)));
-    assert_eq!(
-        confirmed.status.message,
-        "scheduler confirmed task can run on preassigned node"
-    );
+    assert_eq!(confirmed.status.message, "scheduler confirmed task can run on preassigned node");
     let why = "no suitable node (insufficient resources on 1 node)".to_owned();
     assert_eq!(bench.status(2), (TaskState::Pending, why));
-    assert_eq!(
-        bench.status(3),
-        (TaskState::Pending, "no suitable node".to_owned())
-    );
+    assert_eq!(bench.status(3), (TaskState::Pending, "no suitable node".to_owned()));
 }
 
 #[test]
@@ -187,25 +156,12 @@ fn canceled_unassigned_tasks_are_shut_down() {
     let mut bench = Bench::new(0);
     let spec = spec(|_| {});
     let wanted = |number, desired| {
-        Action::Create(
-            Task {
-                desired_state: desired,
-                ..task(number, 1, &spec)
-            }
-            .into(),
-        )
+        Action::Create(Task { desired_state: desired, ..task(number, 1, &spec) }.into())
     };
-    bench.apply(vec![
-        wanted(1, TaskState::Shutdown),
-        wanted(2, TaskState::Remove),
-    ]);
+    bench.apply(vec![wanted(1, TaskState::Shutdown), wanted(2, TaskState::Remove)]);
     bench.step();
     assert_eq!(bench.status(1).0, TaskState::Shutdown);
-    assert_eq!(
-        bench.status(2).0,
-        TaskState::Pending,
-        "the reaper deletes the task"
-    );
+    assert_eq!(bench.status(2).0, TaskState::Pending, "the reaper deletes the task");
     assert_eq!(bench.plan(), []);
 }
 
@@ -222,11 +178,7 @@ fn new_leader_makes_same_plan() {
     }
     let mut other = Scheduler::default();
     other.resync(&bench.state);
-    let mut context = PlanContext {
-        state: &bench.state,
-        now: bench.now,
-        ids: &mut OsRandom,
-    };
+    let mut context = PlanContext { state: &bench.state, now: bench.now, ids: &mut OsRandom };
     let decided = other.plan(&mut context).transactions.concat();
     assert_eq!(decided, bench.plan());
     assert!(!decided.is_empty());
@@ -245,29 +197,20 @@ fn incremental_load_equals_restored_load() {
     ];
     let mut dice = 7_u64;
     let mut roll = |sides: u64| {
-        dice = dice
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
+        dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (dice >> 33) % sides
     };
     for number in 1..=300_u128 {
         let id = TaskId::from_number(u128::from(roll(u64::try_from(number).unwrap())) + 1);
         let action = match roll(5) {
             0 | 1 => Action::Create(task(number + 1000, u128::from(roll(4)), &spec).into()),
-            2 => Action::TaskDesired {
-                task: id,
-                desired: TaskState::Shutdown,
-            },
-            3 if bench.state.task(id).is_some() => Action::Remove {
-                id: store::ObjectId::Task(id),
-                version: None,
-            },
+            2 => Action::TaskDesired { task: id, desired: TaskState::Shutdown },
+            3 if bench.state.task(id).is_some() => {
+                Action::Remove { id: store::ObjectId::Task(id), version: None }
+            }
             _ => {
                 let state = states[usize::try_from(roll(5)).unwrap()];
-                let status = TaskStatus {
-                    state,
-                    ..TaskStatus::default()
-                };
+                let status = TaskStatus { state, ..TaskStatus::default() };
                 Action::TaskStatus { task: id, status }
             }
         };
@@ -283,17 +226,11 @@ fn incremental_load_equals_restored_load() {
         let mut restored = Scheduler::default();
         restored.resync(&bench.state);
         assert_eq!(bench.scheduler.loads, restored.loads, "after step {number}");
-        assert_eq!(
-            bench.scheduler.abandoned, restored.abandoned,
-            "after step {number}"
-        );
+        assert_eq!(bench.scheduler.abandoned, restored.abandoned, "after step {number}");
         let groups = &bench.scheduler.queue.groups;
         assert_eq!(*groups, restored.queue.groups, "after step {number}");
     }
-    assert!(
-        bench.scheduler.loads != Loads::default(),
-        "at least one task was assigned"
-    );
+    assert!(bench.scheduler.loads != Loads::default(), "at least one task was assigned");
 }
 
 #[test]
@@ -339,11 +276,7 @@ fn host_port_is_used_by_one_task_per_node() {
         task
     };
     // Two services and three tasks in total need the same port, but there are only two nodes.
-    let tasks = [
-        published(1, 1, 8080),
-        published(2, 1, 8080),
-        published(3, 2, 8080),
-    ];
+    let tasks = [published(1, 1, 8080), published(2, 1, 8080), published(3, 2, 8080)];
     bench.apply(tasks.map(|task| Action::Create(task.into())).to_vec());
     bench.step();
     assert_eq!(bench.status(1).0, TaskState::Assigned);
@@ -353,16 +286,9 @@ fn host_port_is_used_by_one_task_per_node() {
     bench.step();
     let (state, err) = bench.status(3);
     assert_eq!(state, TaskState::Pending);
-    assert_eq!(
-        err,
-        "no suitable node (host-mode port already in use on 2 nodes)"
-    );
+    assert_eq!(err, "no suitable node (host-mode port already in use on 2 nodes)");
     // Other ports, and ports that the node chooses, do not conflict.
-    let others = [
-        published(4, 3, 8081),
-        published(5, 4, 0),
-        published(6, 4, 0),
-    ];
+    let others = [published(4, 3, 8081), published(5, 4, 0), published(6, 4, 0)];
     bench.apply(others.map(|task| Action::Create(task.into())).to_vec());
     bench.step();
     for id in 4..=6 {
@@ -370,15 +296,8 @@ fn host_port_is_used_by_one_task_per_node() {
     }
     bench.apply(vec![Action::TaskStatus {
         task: TaskId::from_number(1),
-        status: TaskStatus {
-            state: TaskState::Failed,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Failed, ..TaskStatus::default() },
     }]);
     bench.step();
-    assert_eq!(
-        bench.status(3).0,
-        TaskState::Assigned,
-        "the port is free again"
-    );
+    assert_eq!(bench.status(3).0, TaskState::Assigned, "the port is free again");
 }

@@ -37,13 +37,7 @@ impl Case {
         for _ in 0..count {
             self.tasks += 1;
             let spec = Arc::new(TaskSpec::default());
-            self.loads.add(&placed(
-                self.tasks,
-                service,
-                &spec,
-                node,
-                TaskState::Running,
-            ));
+            self.loads.add(&placed(self.tasks, service, &spec, node, TaskState::Running));
         }
         self
     }
@@ -67,14 +61,8 @@ impl Case {
     fn distribute(&self, count: usize) -> Vec<usize> {
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &self.spec, &[]);
         let mut state = State::default();
-        let actions = self
-            .nodes
-            .iter()
-            .map(|it| Action::Create(it.clone().into()));
-        let transaction = Transaction {
-            now: Timestamp::default(),
-            actions: actions.collect(),
-        };
+        let actions = self.nodes.iter().map(|it| Action::Create(it.clone().into()));
+        let transaction = Transaction { now: Timestamp::default(), actions: actions.collect() };
         state.apply(Version { index: 1 }, &transaction).unwrap();
         let (mut orders, mut loads) = (Orders::default(), self.loads.clone());
         let order = orders.of(&self.spec.placement, &state, &loads);
@@ -90,10 +78,7 @@ impl Case {
         for node in (0..count).filter_map(|_| spread.place(&task)) {
             *distributed.entry(node).or_default() += 1;
         }
-        self.nodes
-            .iter()
-            .map(|node| distributed.get(&node.id).copied().unwrap_or(0))
-            .collect()
+        self.nodes.iter().map(|node| distributed.get(&node.id).copied().unwrap_or(0)).collect()
     }
 }
 
@@ -112,23 +97,13 @@ fn equal_nodes_get_equal_numbers_of_tasks() {
 #[test]
 fn existing_differences_are_balanced() {
     assert_eq!(plain(3).carrying(1, SERVICE, 3).distribute(3), [0, 2, 1]);
-    assert_eq!(
-        plain(3)
-            .carrying(1, SERVICE, 2)
-            .carrying(2, SERVICE, 1)
-            .distribute(6),
-        [1, 2, 3]
-    );
+    assert_eq!(plain(3).carrying(1, SERVICE, 2).carrying(2, SERVICE, 1).distribute(6), [1, 2, 3]);
 }
 
 #[test]
 fn tasks_of_service_have_priority_over_total() {
     let case = || plain(2).carrying(1, OTHER, 5).carrying(2, SERVICE, 1);
-    assert_eq!(
-        case().distribute(1),
-        [1, 0],
-        "fewer tasks of the service, but more in total"
-    );
+    assert_eq!(case().distribute(1), [1, 0], "fewer tasks of the service, but more in total");
     assert_eq!(case().distribute(2), [1, 1], "fewer tasks in total");
 }
 
@@ -136,14 +111,8 @@ fn tasks_of_service_have_priority_over_total() {
 fn nodes_with_failures_are_used_last() {
     assert_eq!(plain(2).failing(1, 5).distribute(3), [0, 3]);
     assert_eq!(plain(2).failing(1, 7).failing(2, 6).distribute(3), [0, 3]);
-    assert_eq!(
-        plain(1).failing(1, 9).distribute(3),
-        [3],
-        "it is the only node"
-    );
-    let full = plain(2)
-        .failing(1, 5)
-        .spec(|spec| spec.placement.max_replicas = 2);
+    assert_eq!(plain(1).failing(1, 9).distribute(3), [3], "it is the only node");
+    let full = plain(2).failing(1, 5).spec(|spec| spec.placement.max_replicas = 2);
     assert_eq!(full.distribute(3), [1, 2]);
 }
 
@@ -152,11 +121,7 @@ fn filters_apply_after_each_assignment() {
     let limited = plain(2).spec(|spec| spec.placement.max_replicas = 2);
     assert_eq!(limited.distribute(9), [2, 2]);
     let reserving = plain(2).spec(|spec| spec.resources.reservations.nano_cpus = 1_500_000_000);
-    assert_eq!(
-        reserving.distribute(9),
-        [2, 2],
-        "two times 1.5 of 4 processors"
-    );
+    assert_eq!(reserving.distribute(9), [2, 2], "two times 1.5 of 4 processors");
 }
 
 fn zones() -> Vec<Node> {
@@ -172,11 +137,7 @@ fn zones() -> Vec<Node> {
 fn zones_get_equal_numbers_of_tasks() {
     let case = || Case::new(zones()).spread_over(&["node.labels.zone"]);
     assert_eq!(case().distribute(6), [1, 1, 1, 3]);
-    assert_eq!(
-        case().distribute(7),
-        [2, 1, 1, 3],
-        "the remainder goes to the first branch"
-    );
+    assert_eq!(case().distribute(7), [2, 1, 1, 3], "the remainder goes to the first branch");
     assert_eq!(
         case().carrying(4, SERVICE, 4).distribute(4),
         [2, 1, 1, 0],
@@ -189,10 +150,7 @@ fn preferences_are_nested() {
     let case = Case::new(zones()).spread_over(&["node.labels.zone", "node.labels.rack"]);
     assert_eq!(case.distribute(8), [1, 1, 2, 4]);
     let unlabeled = Case::new(zones().into_iter().chain([node(5)]));
-    assert_eq!(
-        unlabeled.spread_over(&["node.labels.zone"]).distribute(6),
-        [1, 1, 0, 2, 2]
-    );
+    assert_eq!(unlabeled.spread_over(&["node.labels.zone"]).distribute(6), [1, 1, 0, 2, 2]);
 }
 
 #[test]
@@ -215,9 +173,7 @@ fn engine_labels_are_supported_and_others_ignored() {
         description.engine_labels.insert("disk".into(), disk.into());
     }
     assert_eq!(
-        Case::new(nodes.clone())
-            .spread_over(&["engine.labels.disk"])
-            .distribute(4),
+        Case::new(nodes.clone()).spread_over(&["engine.labels.disk"]).distribute(4),
         [1, 1, 2]
     );
     for other in ["node.hostname", "node.labels.", "disk"] {

@@ -38,10 +38,7 @@ fn token(root: &RootCa) -> String {
 impl World {
     async fn new(nodes: usize, skip_unreachable: bool) -> Self {
         let now = Timestamp::now();
-        let (old, new) = (
-            RootCa::generate(now).unwrap(),
-            RootCa::generate(now).unwrap(),
-        );
+        let (old, new) = (RootCa::generate(now).unwrap(), RootCa::generate(now).unwrap());
         let store = Store::new();
         let proposer = LocalProposer::new(store.clone());
         let cluster = Cluster {
@@ -68,14 +65,7 @@ impl World {
             .try_into()
             .unwrap()
         };
-        let mut world = Self {
-            store,
-            proposer,
-            old,
-            new,
-            rotator: RootRotator::default(),
-            now,
-        };
+        let mut world = Self { store, proposer, old, new, rotator: RootRotator::default(), now };
         world.write(vec![Action::Create(cluster.into())]).await;
         for number in 0..nodes {
             let node = Node {
@@ -83,10 +73,7 @@ impl World {
                     tls: Some(tls_of(&world.old)),
                     ..NodeDescription::default()
                 }),
-                status: NodeStatus {
-                    state: NodeState::Ready,
-                    ..NodeStatus::default()
-                },
+                status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
                 ..Node::new(NodeId::from_number(number as u128 + 1))
             };
             world.write(vec![Action::Create(node.into())]).await;
@@ -108,10 +95,8 @@ impl World {
         });
         let mut notified = 0;
         for actions in plan.transactions {
-            notified += actions
-                .iter()
-                .filter(|it| matches!(it, Action::Update(Object::Node(_))))
-                .count();
+            notified +=
+                actions.iter().filter(|it| matches!(it, Action::Update(Object::Node(_)))).count();
             self.write(actions).await;
         }
         notified
@@ -130,12 +115,7 @@ impl World {
     }
 
     async fn set_state(&mut self, number: u128, state: NodeState) {
-        let mut node = Node::clone(
-            self.store
-                .state()
-                .node(NodeId::from_number(number))
-                .unwrap(),
-        );
+        let mut node = Node::clone(self.store.state().node(NodeId::from_number(number)).unwrap());
         node.status.state = state;
         self.write(vec![Action::Update(node.into())]).await;
     }
@@ -173,14 +153,9 @@ async fn nodes_renew_in_batches_of_thirty_until_rotation_completes() {
     // Nodes that only trust the old root CA accept the new one.
     let offered = RootBundle::from_pem(after.cert_pem.clone()).unwrap();
     let previous = world.old.bundle().clone();
-    previous
-        .follow(&after.lineage, offered.clone(), world.now)
-        .unwrap();
+    previous.follow(&after.lineage, offered.clone(), world.now).unwrap();
     let stranger = RootCa::generate(world.now).unwrap();
-    stranger
-        .bundle()
-        .follow(&after.lineage, offered, world.now)
-        .unwrap_err();
+    stranger.bundle().follow(&after.lineage, offered, world.now).unwrap_err();
 }
 
 #[tokio::test]

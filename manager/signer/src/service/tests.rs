@@ -20,12 +20,7 @@ struct Fixture {
 
 async fn fixture() -> Fixture {
     let root = RootCa::generate(Timestamp::now()).unwrap();
-    let token = || {
-        JoinToken::generate(root.bundle())
-            .unwrap()
-            .reveal()
-            .to_string()
-    };
+    let token = || JoinToken::generate(root.bundle()).unwrap().reveal().to_string();
     let (worker_token, manager_token) = (token(), token());
     let cluster = Cluster {
         id: ClusterId::from_number(7),
@@ -40,10 +35,7 @@ async fn fixture() -> Fixture {
     };
     let store = Store::new();
     let proposer = LocalProposer::new(store.clone());
-    proposer
-        .propose(vec![Action::Create(cluster.into())])
-        .await
-        .unwrap();
+    proposer.propose(vec![Action::Create(cluster.into())]).await.unwrap();
     let signer = Signer::new(Options {
         store,
         proposer: Arc::new(proposer),
@@ -51,11 +43,7 @@ async fn fixture() -> Fixture {
         validity_min: identity::NODE_VALIDITY_MIN,
         system: types::System::host(),
     });
-    Fixture {
-        signer,
-        worker_token,
-        manager_token,
-    }
+    Fixture { signer, worker_token, manager_token }
 }
 
 impl Fixture {
@@ -91,15 +79,12 @@ fn peer(issued: &Issued) -> identity::NodeIdentity {
 #[tokio::test]
 async fn token_determines_the_role() {
     let f = fixture().await;
-    for (token, role) in [
-        (&f.worker_token, NodeRole::Worker),
-        (&f.manager_token, NodeRole::Manager),
-    ] {
+    for (token, role) in
+        [(&f.worker_token, NodeRole::Worker), (&f.manager_token, NodeRole::Manager)]
+    {
         let issued = f.signer.join(&request(token), FROM).await.unwrap();
         let state = f.signer.store.state();
-        let node = state
-            .node(issued.subject.node_id)
-            .expect("the node is stored");
+        let node = state.node(issued.subject.node_id).expect("the node is stored");
         assert_eq!((node.role, node.spec.role), (role, role));
         assert_eq!(node.spec.availability, Availability::Pause);
     }
@@ -120,10 +105,7 @@ async fn invalid_tokens_are_rejected_with_reason() {
 #[tokio::test]
 async fn invalid_certificate_requests_are_rejected() {
     let f = fixture().await;
-    let request = IssueNodeCertificateRequest {
-        csr_pem: "x".into(),
-        ..request(&f.worker_token)
-    };
+    let request = IssueNodeCertificateRequest { csr_pem: "x".into(), ..request(&f.worker_token) };
     let refused = f.signer.join(&request, FROM).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     assert_eq!(f.signer.store.state().nodes().count(), 0);
@@ -142,9 +124,7 @@ async fn renewal_uses_the_desired_role() {
     let renewed = f.renew(&issued).await.unwrap();
     assert_eq!(renewed.subject.role, NodeRole::Worker);
 
-    change(|node| node.spec.role = NodeRole::Manager)
-        .await
-        .unwrap();
+    change(|node| node.spec.role = NodeRole::Manager).await.unwrap();
     let promoted = f.renew(&issued).await.unwrap();
     assert_eq!(promoted.subject.role, NodeRole::Manager);
 
@@ -161,10 +141,7 @@ async fn renewal_uses_the_desired_role() {
     let demoted = f.renew(&promoted).await.unwrap();
     assert_eq!(demoted.subject.role, NodeRole::Worker);
     let state = f.signer.store.state();
-    assert_eq!(
-        state.node(issued.subject.node_id).unwrap().role,
-        NodeRole::Worker
-    );
+    assert_eq!(state.node(issued.subject.node_id).unwrap().role, NodeRole::Worker);
 }
 
 #[tokio::test]
@@ -185,10 +162,7 @@ fn removal(f: &Fixture, id: NodeId) -> Vec<Action> {
     let mut cluster = Cluster::clone(state.cluster().unwrap());
     cluster.revoked.insert(id, Timestamp(u64::MAX));
     let id = store::ObjectId::Node(id);
-    vec![
-        Action::Update(cluster.into()),
-        Action::Remove { id, version: None },
-    ]
+    vec![Action::Update(cluster.into()), Action::Remove { id, version: None }]
 }
 
 /// Creates a revoked, expired or used token, and a valid one.
@@ -235,10 +209,7 @@ async fn token_use_limit_holds_for_concurrent_joins() {
     let refused: Vec<_> = joined.iter().filter_map(|it| it.as_ref().err()).collect();
     assert_eq!(joined.len() - refused.len(), 3);
     for status in refused {
-        assert!(
-            status.message().contains("token batch is used up"),
-            "{status}"
-        );
+        assert!(status.message().contains("token batch is used up"), "{status}");
     }
     assert_eq!(f.signer.store.state().nodes().count(), 3);
 }
@@ -264,10 +235,8 @@ async fn machine_replaces_a_lost_node_once() {
 
     set(NodeState::Down).await;
     let new = PrivateKey::generate().unwrap();
-    let joining = IssueNodeCertificateRequest {
-        csr_pem: new.csr_pem().unwrap(),
-        ..request(&token)
-    };
+    let joining =
+        IssueNodeCertificateRequest { csr_pem: new.csr_pem().unwrap(), ..request(&token) };
     let joined = f.signer.join(&joining, FROM).await.unwrap();
     assert_eq!(joined.subject, lost.subject);
     let state = f.signer.store.state();
@@ -315,15 +284,8 @@ async fn manager_certificate_is_newer_than_last_demotion() {
     let action = Action::Update(cluster.into());
     f.signer.proposer.propose(vec![action]).await.unwrap();
     let key = PrivateKey::generate().unwrap();
-    let request = IssueNodeCertificateRequest {
-        csr_pem: key.csr_pem().unwrap(),
-        ..request("")
-    };
-    let again = f
-        .signer
-        .renew(&peer(&joined), None, &request.csr_pem)
-        .await
-        .unwrap();
+    let request = IssueNodeCertificateRequest { csr_pem: key.csr_pem().unwrap(), ..request("") };
+    let again = f.signer.renew(&peer(&joined), None, &request.csr_pem).await.unwrap();
     let roots = identity::RootBundle::from_pem(again.bundle_pem).unwrap();
     let identity = identity::Identity::new(key, &again.chain_pem, roots).unwrap();
     assert!(identity.not_before().plus(identity::BACKDATE) > demoted_at);
@@ -332,10 +294,7 @@ async fn manager_certificate_is_newer_than_last_demotion() {
 #[tokio::test]
 async fn certificate_is_reissued_for_known_keys_only() {
     let f = fixture().await;
-    let (first, second) = (
-        PrivateKey::generate().unwrap(),
-        PrivateKey::generate().unwrap(),
-    );
+    let (first, second) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
     let mut joining = request(&f.worker_token);
     joining.csr_pem = first.csr_pem().unwrap();
     let joined = f.signer.join(&joining, FROM).await.unwrap();
@@ -343,19 +302,11 @@ async fn certificate_is_reissued_for_known_keys_only() {
     let csr = |key: &PrivateKey| key.csr_pem().unwrap();
     let known = identity::csr_key_digest(&csr(&first)).unwrap();
 
-    let back = f
-        .signer
-        .reissue(id, &csr(&first), Basis::Committed)
-        .await
-        .unwrap();
+    let back = f.signer.reissue(id, &csr(&first), Basis::Committed).await.unwrap();
     assert_eq!(back.subject, joined.subject);
     assert_eq!(identity::chain_key_digest(&back.chain_pem).unwrap(), known);
     let stranger = csr(&PrivateKey::generate().unwrap());
-    let refused = f
-        .signer
-        .reissue(id, &stranger, Basis::Committed)
-        .await
-        .unwrap_err();
+    let refused = f.signer.reissue(id, &stranger, Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
     assert!(refused.message().contains("a different key"), "{refused}");
 
@@ -365,21 +316,11 @@ async fn certificate_is_reissued_for_known_keys_only() {
         f.signer.renew(&peer, Some(old), &csr(new)).await.unwrap();
     };
     renew(known, &second).await;
-    f.signer
-        .reissue(id, &csr(&first), Basis::Committed)
-        .await
-        .unwrap();
-    f.signer
-        .reissue(id, &csr(&second), Basis::Committed)
-        .await
-        .unwrap();
+    f.signer.reissue(id, &csr(&first), Basis::Committed).await.unwrap();
+    f.signer.reissue(id, &csr(&second), Basis::Committed).await.unwrap();
     let third = PrivateKey::generate().unwrap();
     renew(identity::csr_key_digest(&csr(&second)).unwrap(), &third).await;
-    let refused = f
-        .signer
-        .reissue(id, &csr(&first), Basis::Committed)
-        .await
-        .unwrap_err();
+    let refused = f.signer.reissue(id, &csr(&first), Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
 
     f.signer.proposer.propose(removal(&f, id)).await.unwrap();

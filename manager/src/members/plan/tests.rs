@@ -21,10 +21,9 @@ fn node(number: u64, text: &str) -> Node {
     let mut node = Node::new(id(number));
     node.spec.role = role(letters[0]);
     node.role = role(letters[1]);
-    node.manager_status = letters[2].to_digit(10).map(|member| ManagerStatus {
-        raft_id: member.into(),
-        addr: format!("a{member}"),
-    });
+    node.manager_status = letters[2]
+        .to_digit(10)
+        .map(|member| ManagerStatus { raft_id: member.into(), addr: format!("a{member}") });
     node
 }
 
@@ -38,11 +37,7 @@ fn group(shape: &str) -> Status {
         voter: kind != 'L',
         reachable: kind != 'v',
     };
-    Status {
-        member_id: 1,
-        members: members.map(member).collect(),
-        ..Status::default()
-    }
+    Status { member_id: 1, members: members.map(member).collect(), ..Status::default() }
 }
 
 fn text(step: Step) -> String {
@@ -59,21 +54,13 @@ fn text(step: Step) -> String {
 
 /// Plans after all timeouts. Members above 5 were removed.
 fn steps(shape: &str, nodes: &str) -> String {
-    let nodes: Vec<Node> = (1..)
-        .zip(nodes.split(' '))
-        .map(|(number, text)| node(number, text))
-        .collect();
+    let nodes: Vec<Node> =
+        (1..).zip(nodes.split(' ')).map(|(number, text)| node(number, text)).collect();
     let (mut undeclared, now) = (Undeclared::default(), Instant::now());
     let mut steps = vec![];
     for now in [now, now + UNDECLARED_TIMEOUT] {
         let is_removed = |id| id > 5;
-        steps = plan(
-            &group(shape),
-            is_removed,
-            nodes.iter(),
-            &mut undeclared,
-            now,
-        );
+        steps = plan(&group(shape), is_removed, nodes.iter(), &mut undeclared, now);
     }
     let steps: Vec<String> = steps.into_iter().map(text).collect();
     steps.join(", ")
@@ -101,11 +88,7 @@ fn group_follows_the_declared_members() {
         ("VV", "mm1", "remove 2"),
         ("VVvL", "mm1 mm2 mm4", "remove 3, add 4 a4"),
         // Members that do not respond are removed first, the leader last.
-        (
-            "VVvVV",
-            "wm1 wm2 wm3 mm4 mm5",
-            "remove 3, remove 2, remove 1",
-        ),
+        ("VVvVV", "wm1 wm2 wm3 mm4 mm5", "remove 3, remove 2, remove 1"),
         // Without the member, the others have no quorum.
         ("VVv", "mm1 wm2 mm3", ""),
         ("Vv", "wm1 mm2", ""),
@@ -138,17 +121,8 @@ fn replaced_member_is_removed_immediately() {
 
 #[test]
 fn unfinished_change_is_completed_first() {
-    let group = Status {
-        is_changing: true,
-        ..group("VV")
-    };
+    let group = Status { is_changing: true, ..group("VV") };
     let mut undeclared = Undeclared::default();
-    let steps = plan(
-        &group,
-        |_| false,
-        [].iter(),
-        &mut undeclared,
-        Instant::now(),
-    );
+    let steps = plan(&group, |_| false, [].iter(), &mut undeclared, Instant::now());
     assert_eq!(steps, [Step::Complete]);
 }

@@ -20,18 +20,13 @@ impl World {
     }
 
     fn apply(&mut self, actions: Vec<Action>) -> Result<(), Refusal> {
-        let version = Version {
-            index: self.0.version().index + 1,
-        };
+        let version = Version { index: self.0.version().index + 1 };
         let now = Timestamp::from_secs(1);
-        self.0
-            .apply(version, &Transaction { now, actions })
-            .map(|_| ())
+        self.0.apply(version, &Transaction { now, actions }).map(|_| ())
     }
 
     fn make(&mut self, objects: Vec<Object>) {
-        self.apply(objects.into_iter().map(Action::Create).collect())
-            .unwrap();
+        self.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
     }
 
     /// Message of a rejected transaction.
@@ -46,25 +41,13 @@ fn network(id: u128, name: &str, subnet: &str) -> Network {
     Network {
         id: NetworkId::from_number(id),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            name: name.into(),
-            ..NetworkSpec::default()
-        },
-        subnets: vec![Subnet {
-            subnet,
-            gateway,
-            vni: 4096,
-        }],
+        spec: NetworkSpec { name: name.into(), ..NetworkSpec::default() },
+        subnets: vec![Subnet { subnet, gateway, vni: 4096 }],
     }
 }
 
 fn published(port: u16, target: u16, mode: PublishMode) -> PublishedPort {
-    PublishedPort {
-        published_port: port,
-        target_port: target,
-        mode,
-        ..PublishedPort::default()
-    }
+    PublishedPort { published_port: port, target_port: target, mode, ..PublishedPort::default() }
 }
 
 fn service(id: u128, networks: &[u128], ports: Vec<PublishedPort>) -> Service {
@@ -72,10 +55,7 @@ fn service(id: u128, networks: &[u128], ports: Vec<PublishedPort>) -> Service {
 }
 
 fn task(id: u128) -> Task {
-    Task {
-        service_name: "s1".into(),
-        ..types::testing::task(id)
-    }
+    Task { service_name: "s1".into(), ..types::testing::task(id) }
 }
 
 fn allocate(id: u128, network: u128, address: &str) -> Action {
@@ -92,10 +72,7 @@ fn allocate(id: u128, network: u128, address: &str) -> Action {
 }
 
 fn status(state: TaskState) -> TaskStatus {
-    TaskStatus {
-        state,
-        ..TaskStatus::default()
-    }
+    TaskStatus { state, ..TaskStatus::default() }
 }
 
 fn node(id: u128) -> Node {
@@ -120,9 +97,7 @@ fn virtual_ip_belongs_to_one_service() {
     };
     for service in [&first, &second] {
         let (service, endpoint) = (service.id, endpoint.clone());
-        world
-            .apply(vec![Action::ServiceEndpoint { service, endpoint }])
-            .unwrap();
+        world.apply(vec![Action::ServiceEndpoint { service, endpoint }]).unwrap();
     }
     assert_eq!(world.0.service(first.id).unwrap().endpoint, endpoint);
     let left = &world.0.service(second.id).unwrap().endpoint;

@@ -27,10 +27,7 @@ pub(super) fn keep_data(object: Object, old: &Object) -> Result<Object, (Refusal
 
 /// Returns false if a version has no data and none is stored.
 fn fill(versions: &mut [ContentVersion], stored: &[ContentVersion]) -> bool {
-    for version in versions
-        .iter_mut()
-        .filter(|version| version.data.is_empty())
-    {
+    for version in versions.iter_mut().filter(|version| version.data.is_empty()) {
         match stored.iter().find(|it| it.number == version.number) {
             Some(stored) => version.clone_from(stored),
             None => return false,
@@ -46,10 +43,9 @@ impl Step {
             Object::Service(service) => {
                 let mut uses = service.spec.task.container.contents();
                 match uses.find(|reference| !self.is_kept(reference)) {
-                    Some(lost) => Err((
-                        RefusalReason::NotFound,
-                        format!("{} {}", lost.id.kind(), lost.name),
-                    )),
+                    Some(lost) => {
+                        Err((RefusalReason::NotFound, format!("{} {}", lost.id.kind(), lost.name)))
+                    }
                     None => Ok(()),
                 }
             }
@@ -83,10 +79,7 @@ impl Step {
             | ObjectId::Certificate(_) => return Ok(()),
         };
         let refers = |spec: &ContainerSpec| spec.contents().any(|it| it.id == content);
-        let mut specs = self
-            .state
-            .services()
-            .flat_map(|it| [&it.spec, it.stable_spec()]);
+        let mut specs = self.state.services().flat_map(|it| [&it.spec, it.stable_spec()]);
         if specs.any(|spec| refers(&spec.task.container))
             || self.state.routes_with(content).next().is_some()
         {
@@ -137,7 +130,5 @@ impl Step {
 }
 
 fn is_missing_in_live_task(state: &crate::State, lacks: &impl Fn(&ContainerSpec) -> bool) -> bool {
-    state
-        .tasks()
-        .any(|task| !task.status.state.is_terminal() && lacks(&task.spec.container))
+    state.tasks().any(|task| !task.status.state.is_terminal() && lacks(&task.spec.container))
 }

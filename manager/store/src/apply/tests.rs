@@ -15,42 +15,31 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        Self {
-            state: State::default(),
-            index: 0,
-        }
+        Self { state: State::default(), index: 0 }
     }
 
     fn apply(&mut self, actions: Vec<Action>) -> Result<Vec<Change>, Refusal> {
         self.index += 1;
         let version = Version { index: self.index };
-        self.state
-            .apply(version, &Transaction { now: NOW, actions })
+        self.state.apply(version, &Transaction { now: NOW, actions })
     }
 
     fn reason(&mut self, actions: Vec<Action>) -> RefusalReason {
-        self.apply(actions)
-            .expect_err("the transaction is rejected")
-            .reason
+        self.apply(actions).expect_err("the transaction is rejected").reason
     }
 }
 
 fn service(id: u128, name: &str) -> Service {
     Service::new(
         ServiceId::from_number(id),
-        ServiceSpec {
-            name: name.into(),
-            ..ServiceSpec::default()
-        },
+        ServiceSpec { name: name.into(), ..ServiceSpec::default() },
     )
 }
 
 #[test]
 fn new_spelling_is_stored_without_a_new_spec_version() {
     let (mut fixture, id) = (Fixture::new(), ServiceId::from_number(1));
-    fixture
-        .apply(vec![Action::Create(service(1, "web").into())])
-        .unwrap();
+    fixture.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
     let before = Service::clone(fixture.state.service(id).unwrap());
     let mut changed = before.clone();
     changed.spec.spelling.0 = "{}".to_owned();
@@ -64,46 +53,28 @@ fn task(id: u128, service: u128, state: TaskState) -> Task {
     Task {
         service_id: ServiceId::from_number(service),
         spec_version: Version { index: 1 },
-        status: TaskStatus {
-            state,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state, ..TaskStatus::default() },
         ..types::testing::task(id)
     }
 }
 
 fn node(id: u128, state: NodeState, availability: Availability) -> Node {
     Node {
-        spec: NodeSpec {
-            availability,
-            ..NodeSpec::default()
-        },
-        status: NodeStatus {
-            state,
-            ..NodeStatus::default()
-        },
+        spec: NodeSpec { availability, ..NodeSpec::default() },
+        status: NodeStatus { state, ..NodeStatus::default() },
         ..Node::new(NodeId::from_number(id))
     }
 }
 
 fn status(state: TaskState) -> TaskStatus {
-    TaskStatus {
-        state,
-        message: state.to_string(),
-        ..TaskStatus::default()
-    }
+    TaskStatus { state, message: state.to_string(), ..TaskStatus::default() }
 }
 
 #[test]
 fn create_sets_versions_and_rejects_duplicates() {
     let mut f = Fixture::new();
-    f.apply(vec![Action::Create(service(1, "web").into())])
-        .unwrap();
-    let stored = f
-        .state
-        .service_by_name("Web")
-        .expect("names ignore case")
-        .clone();
+    f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
+    let stored = f.state.service_by_name("Web").expect("names ignore case").clone();
     assert_eq!(stored.meta.version.index, 1);
     assert_eq!(stored.meta.created_at, NOW);
     assert_eq!(stored.spec_version.index, 1);
@@ -119,16 +90,10 @@ fn rejected_transaction_changes_only_the_version() {
     let mut f = Fixture::new();
     let actions = vec![
         Action::Create(service(1, "web").into()),
-        Action::Remove {
-            id: ObjectId::Task(TaskId::from_number(5)),
-            version: None,
-        },
+        Action::Remove { id: ObjectId::Task(TaskId::from_number(5)), version: None },
     ];
     let refusal = f.apply(actions).unwrap_err();
-    assert_eq!(
-        (refusal.action, refusal.reason),
-        (1, RefusalReason::NotFound)
-    );
+    assert_eq!((refusal.action, refusal.reason), (1, RefusalReason::NotFound));
     assert_eq!(f.state.services().count(), 0);
     assert_eq!(f.state.version().index, 1);
 }
@@ -136,37 +101,25 @@ fn rejected_transaction_changes_only_the_version() {
 #[test]
 fn update_requires_current_version() {
     let mut f = Fixture::new();
-    f.apply(vec![Action::Create(service(1, "web").into())])
-        .unwrap();
+    f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
     let read = Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
     let mut changed = read.clone();
     changed.spec.labels.insert("a".into(), "b".into());
 
-    f.apply(vec![Action::Update(changed.clone().into())])
-        .unwrap();
-    assert_eq!(
-        f.reason(vec![Action::Update(changed.into())]),
-        RefusalReason::Stale
-    );
+    f.apply(vec![Action::Update(changed.clone().into())]).unwrap();
+    assert_eq!(f.reason(vec![Action::Update(changed.into())]), RefusalReason::Stale);
     let stale = Some(read.meta.version);
     let id = ObjectId::Service(read.id);
-    assert_eq!(
-        f.reason(vec![Action::Remove { id, version: stale }]),
-        RefusalReason::Stale
-    );
+    assert_eq!(f.reason(vec![Action::Remove { id, version: stale }]), RefusalReason::Stale);
     f.apply(vec![Action::Remove { id, version: None }]).unwrap();
     assert!(f.state.service_by_name("web").is_none());
-    assert_eq!(
-        f.reason(vec![Action::Update(read.into())]),
-        RefusalReason::NotFound
-    );
+    assert_eq!(f.reason(vec![Action::Update(read.into())]), RefusalReason::NotFound);
 }
 
 #[test]
 fn spec_version_changes_only_with_spec() {
     let mut f = Fixture::new();
-    f.apply(vec![Action::Create(service(1, "web").into())])
-        .unwrap();
+    f.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
     let stored = |f: &Fixture| Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
 
     let mut progress = stored(&f);
@@ -184,17 +137,12 @@ fn spec_version_changes_only_with_spec() {
 #[test]
 fn rename_frees_old_name_and_rejects_taken_one() {
     let mut f = Fixture::new();
-    let actions = vec![
-        Action::Create(service(1, "a").into()),
-        Action::Create(service(2, "b").into()),
-    ];
+    let actions =
+        vec![Action::Create(service(1, "a").into()), Action::Create(service(2, "b").into())];
     f.apply(actions).unwrap();
     let mut a = Service::clone(f.state.service_by_name("a").unwrap());
     a.spec.name = "b".into();
-    assert_eq!(
-        f.reason(vec![Action::Update(a.clone().into())]),
-        RefusalReason::NameTaken
-    );
+    assert_eq!(f.reason(vec![Action::Update(a.clone().into())]), RefusalReason::NameTaken);
     a.spec.name = "c".into();
     f.apply(vec![Action::Update(a.into())]).unwrap();
     assert!(f.state.service_by_name("a").is_none());
@@ -204,15 +152,9 @@ fn rename_frees_old_name_and_rejects_taken_one() {
 #[test]
 fn task_states_never_decrease() {
     let mut f = Fixture::new();
-    f.apply(vec![Action::Create(task(7, 1, TaskState::New).into())])
-        .unwrap();
+    f.apply(vec![Action::Create(task(7, 1, TaskState::New).into())]).unwrap();
     let id = TaskId::from_number(7);
-    let report = |state| {
-        vec![Action::TaskStatus {
-            task: id,
-            status: status(state),
-        }]
-    };
+    let report = |state| vec![Action::TaskStatus { task: id, status: status(state) }];
     f.apply(report(TaskState::Running)).unwrap();
     assert!(f.apply(report(TaskState::Starting)).unwrap().is_empty());
     assert_eq!(f.state.task(id).unwrap().status.state, TaskState::Running);
@@ -223,14 +165,8 @@ fn task_states_never_decrease() {
     assert!(f.apply(desire(TaskState::Running)).unwrap().is_empty());
     assert_eq!(f.state.task(id).unwrap().desired_state, TaskState::Shutdown);
 
-    let unknown = Action::TaskDesired {
-        task: TaskId::MAX,
-        desired: TaskState::Remove,
-    };
-    assert!(
-        f.apply(vec![unknown]).unwrap().is_empty(),
-        "reports on unknown tasks drop out"
-    );
+    let unknown = Action::TaskDesired { task: TaskId::MAX, desired: TaskState::Remove };
+    assert!(f.apply(vec![unknown]).unwrap().is_empty(), "reports on unknown tasks drop out");
 }
 
 #[test]
@@ -261,11 +197,7 @@ fn assignment_requires_pending_task_and_ready_node() {
             status: status(TaskState::Assigned),
         };
         let changes = f.apply(vec![assign]).unwrap();
-        assert_eq!(
-            !changes.is_empty(),
-            assigned,
-            "{state} {preassigned:?} {node_state}"
-        );
+        assert_eq!(!changes.is_empty(), assigned, "{state} {preassigned:?} {node_state}");
         let on_node = f.state.tasks_on_node(NodeId::from_number(1)).count();
         assert_eq!(on_node, usize::from(assigned || preassigned == Some(1)));
     }
@@ -282,19 +214,10 @@ fn tasks_of_service_are_ordered_by_slot() {
         Action::Create(task(3, 9, TaskState::New).into()),
     ];
     f.apply(actions).unwrap();
-    let slots: Vec<_> = f
-        .state
-        .tasks_of_service(ServiceId::from_number(1))
-        .map(|t| (t.slot, t.id))
-        .collect();
-    assert_eq!(
-        slots,
-        [(1, TaskId::from_number(2)), (2, TaskId::from_number(1))]
-    );
-    assert_eq!(
-        f.state.tasks_in_slot(ServiceId::from_number(1), 2).count(),
-        1
-    );
+    let slots: Vec<_> =
+        f.state.tasks_of_service(ServiceId::from_number(1)).map(|t| (t.slot, t.id)).collect();
+    assert_eq!(slots, [(1, TaskId::from_number(2)), (2, TaskId::from_number(1))]);
+    assert_eq!(f.state.tasks_in_slot(ServiceId::from_number(1), 2).count(), 1);
 }
 
 #[test]

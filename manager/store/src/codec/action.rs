@@ -34,17 +34,14 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             node_id: node.to_string(),
             status: Some(status.into()),
         }),
-        Action::TaskAllocate {
-            task,
-            attachments,
-            host_ports,
-            status,
-        } => Wire::TaskAllocate(wire::TaskAllocation {
-            task_id: task.to_string(),
-            attachments: attachments.iter().map(Into::into).collect(),
-            host_ports: host_ports.iter().map(Into::into).collect(),
-            status: Some(status.into()),
-        }),
+        Action::TaskAllocate { task, attachments, host_ports, status } => {
+            Wire::TaskAllocate(wire::TaskAllocation {
+                task_id: task.to_string(),
+                attachments: attachments.iter().map(Into::into).collect(),
+                host_ports: host_ports.iter().map(Into::into).collect(),
+                status: Some(status.into()),
+            })
+        }
         Action::TaskConnect { task, attachment } => Wire::TaskConnect(wire::TaskConnection {
             task_id: task.to_string(),
             attachment: Some(attachment.into()),
@@ -59,25 +56,14 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
                 endpoint: Some(endpoint.into()),
             })
         }
-        Action::Scale {
-            service,
-            replicas,
-            scaling,
-        } => Wire::Scale(wire::ServiceScale {
+        Action::Scale { service, replicas, scaling } => Wire::Scale(wire::ServiceScale {
             service_id: service.to_string(),
             replicas: *replicas,
             scaling: Some(scaling.into()),
         }),
-        Action::Rollout {
-            service,
-            version,
-            rollout,
-        } => {
+        Action::Rollout { service, version, rollout } => {
             // Managers of earlier versions only read this part. No desired state is lower, so it changes nothing.
-            let ignored = Action::TaskDesired {
-                task: TaskId::MIN,
-                desired: TaskState::New,
-            };
+            let ignored = Action::TaskDesired { task: TaskId::MIN, desired: TaskState::New };
             return wire::Action {
                 rollout: Some(wire::ServiceRollout {
                     service_id: service.to_string(),
@@ -87,24 +73,18 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
                 ..action_to_wire(&ignored)
             };
         }
-        Action::NodeStatus {
-            node,
-            status,
-            description,
-        } => Wire::NodeStatus(wire::NodeStatusReport {
-            node_id: node.to_string(),
-            status: Some(status.into()),
-            description: description.as_ref().map(Into::into),
-        }),
-        Action::Recover { node, member } => Wire::Recover(wire::Recovery {
-            node_id: node.to_string(),
-            member: Some(member.into()),
-        }),
+        Action::NodeStatus { node, status, description } => {
+            Wire::NodeStatus(wire::NodeStatusReport {
+                node_id: node.to_string(),
+                status: Some(status.into()),
+                description: description.as_ref().map(Into::into),
+            })
+        }
+        Action::Recover { node, member } => {
+            Wire::Recover(wire::Recovery { node_id: node.to_string(), member: Some(member.into()) })
+        }
     };
-    wire::Action {
-        action: Some(action),
-        rollout: None,
-    }
+    wire::Action { action: Some(action), rollout: None }
 }
 
 pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeError> {
@@ -112,79 +92,70 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
     if let Some(stored) = message.rollout {
         return rollout_from_wire(stored);
     }
-    Ok(
-        match message.action.ok_or(DecodeError::Missing("action"))? {
-            Wire::Create(object) => Action::Create(object_from_wire(*object)?),
-            Wire::Update(object) => Action::Update(object_from_wire(*object)?),
-            Wire::Remove(removal) => {
-                let version = (removal.version != 0).then_some(Version {
-                    index: removal.version,
-                });
-                let id = ObjectId::parse(removal.kind().into(), &removal.id);
-                let id = id.map_err(|error| ConvertError::new("id", error.to_string()))?;
-                Action::Remove { id, version }
-            }
-            Wire::TaskStatus(report) => Action::TaskStatus {
-                task: parse_id("task_id", &report.task_id)?,
-                status: required("status", report.status)?,
-            },
-            Wire::TaskDesired(wanted) => Action::TaskDesired {
-                task: parse_id("task_id", &wanted.task_id)?,
-                desired: u16::try_from(wanted.desired_state)
-                    .ok()
-                    .and_then(TaskState::from_number)
-                    .ok_or(DecodeError::Missing("a valid desired state"))?,
-            },
-            Wire::TaskAssign(assignment) => Action::TaskAssign {
-                task: parse_id("task_id", &assignment.task_id)?,
-                node: parse_id("node_id", &assignment.node_id)?,
-                status: required("status", assignment.status)?,
-            },
-            Wire::TaskAllocate(allocation) => Action::TaskAllocate {
-                task: parse_id("task_id", &allocation.task_id)?,
-                attachments: all(allocation.attachments)?,
-                host_ports: all(allocation.host_ports)?,
-                status: required("status", allocation.status)?,
-            },
-            Wire::TaskConnect(allocation) => Action::TaskConnect {
-                task: parse_id("task_id", &allocation.task_id)?,
-                attachment: required("attachment", allocation.attachment)?,
-            },
-            Wire::TaskDisconnect(allocation) => Action::TaskDisconnect {
-                task: parse_id("task_id", &allocation.task_id)?,
-                network: parse_id("network_id", &allocation.network_id)?,
-            },
-            Wire::ServiceEndpoint(allocation) => Action::ServiceEndpoint {
-                service: parse_id("service_id", &allocation.service_id)?,
-                endpoint: required("endpoint", allocation.endpoint)?,
-            },
-            Wire::Scale(scale) => Action::Scale {
-                service: parse_id("service_id", &scale.service_id)?,
-                replicas: scale.replicas,
-                scaling: required("scaling", scale.scaling)?,
-            },
-            Wire::NodeStatus(report) => Action::NodeStatus {
-                node: parse_id("node_id", &report.node_id)?,
-                status: required("status", report.status)?,
-                description: report.description.map(TryInto::try_into).transpose()?,
-            },
-            Wire::Recover(recovery) => Action::Recover {
-                node: parse_id("node_id", &recovery.node_id)?,
-                member: recovery
-                    .member
-                    .ok_or(DecodeError::Missing("member"))?
-                    .into(),
-            },
+    Ok(match message.action.ok_or(DecodeError::Missing("action"))? {
+        Wire::Create(object) => Action::Create(object_from_wire(*object)?),
+        Wire::Update(object) => Action::Update(object_from_wire(*object)?),
+        Wire::Remove(removal) => {
+            let version = (removal.version != 0).then_some(Version { index: removal.version });
+            let id = ObjectId::parse(removal.kind().into(), &removal.id);
+            let id = id.map_err(|error| ConvertError::new("id", error.to_string()))?;
+            Action::Remove { id, version }
+        }
+        Wire::TaskStatus(report) => Action::TaskStatus {
+            task: parse_id("task_id", &report.task_id)?,
+            status: required("status", report.status)?,
         },
-    )
+        Wire::TaskDesired(wanted) => Action::TaskDesired {
+            task: parse_id("task_id", &wanted.task_id)?,
+            desired: u16::try_from(wanted.desired_state)
+                .ok()
+                .and_then(TaskState::from_number)
+                .ok_or(DecodeError::Missing("a valid desired state"))?,
+        },
+        Wire::TaskAssign(assignment) => Action::TaskAssign {
+            task: parse_id("task_id", &assignment.task_id)?,
+            node: parse_id("node_id", &assignment.node_id)?,
+            status: required("status", assignment.status)?,
+        },
+        Wire::TaskAllocate(allocation) => Action::TaskAllocate {
+            task: parse_id("task_id", &allocation.task_id)?,
+            attachments: all(allocation.attachments)?,
+            host_ports: all(allocation.host_ports)?,
+            status: required("status", allocation.status)?,
+        },
+        Wire::TaskConnect(allocation) => Action::TaskConnect {
+            task: parse_id("task_id", &allocation.task_id)?,
+            attachment: required("attachment", allocation.attachment)?,
+        },
+        Wire::TaskDisconnect(allocation) => Action::TaskDisconnect {
+            task: parse_id("task_id", &allocation.task_id)?,
+            network: parse_id("network_id", &allocation.network_id)?,
+        },
+        Wire::ServiceEndpoint(allocation) => Action::ServiceEndpoint {
+            service: parse_id("service_id", &allocation.service_id)?,
+            endpoint: required("endpoint", allocation.endpoint)?,
+        },
+        Wire::Scale(scale) => Action::Scale {
+            service: parse_id("service_id", &scale.service_id)?,
+            replicas: scale.replicas,
+            scaling: required("scaling", scale.scaling)?,
+        },
+        Wire::NodeStatus(report) => Action::NodeStatus {
+            node: parse_id("node_id", &report.node_id)?,
+            status: required("status", report.status)?,
+            description: report.description.map(TryInto::try_into).transpose()?,
+        },
+        Wire::Recover(recovery) => Action::Recover {
+            node: parse_id("node_id", &recovery.node_id)?,
+            member: recovery.member.ok_or(DecodeError::Missing("member"))?.into(),
+        },
+    })
 }
 
 fn rollout_from_wire(message: wire::ServiceRollout) -> Result<Action, DecodeError> {
     Ok(Action::Rollout {
         service: parse_id("service_id", &message.service_id)?,
-        version: Version {
-            index: message.version,
-        },
+        version: Version { index: message.version },
         rollout: required("rollout", message.rollout)?,
     })
 }

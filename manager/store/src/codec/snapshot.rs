@@ -36,9 +36,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
     let others = state.objects().take_while(|it| it.as_task().is_none());
     let mut bytes = wire::Snapshot {
         index: state.version().index,
-        objects: others
-            .map(|it| object_to_wire(&it).encode_to_vec())
-            .collect(),
+        objects: others.map(|it| object_to_wire(&it).encode_to_vec()).collect(),
         last_allocated: last_allocated.collect(),
         feature_level,
         histories: encode_histories(state),
@@ -129,9 +127,7 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
             parse("last_allocated.address", &last.address)?,
         );
     }
-    state.version = Version {
-        index: message.index,
-    };
+    state.version = Version { index: message.index };
     Ok(state)
 }
 

@@ -16,31 +16,19 @@ use crate::{Action, ObjectId, State};
 fn service() -> Service {
     Service::new(
         ServiceId::from_number(1),
-        ServiceSpec {
-            name: "web".into(),
-            ..ServiceSpec::default()
-        },
+        ServiceSpec { name: "web".into(), ..ServiceSpec::default() },
     )
 }
 
 fn task(number: u128) -> Task {
-    Task {
-        spec_version: Version { index: 1 },
-        ..types::testing::task(number)
-    }
+    Task { spec_version: Version { index: 1 }, ..types::testing::task(number) }
 }
 
 fn node() -> Node {
     Node {
-        spec: NodeSpec {
-            availability: Availability::Pause,
-            ..NodeSpec::default()
-        },
+        spec: NodeSpec { availability: Availability::Pause, ..NodeSpec::default() },
         role: NodeRole::Manager,
-        status: NodeStatus {
-            state: NodeState::Ready,
-            ..NodeStatus::default()
-        },
+        status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
         ..Node::new(NodeId::from_number(9))
     }
 }
@@ -61,19 +49,13 @@ fn stack() -> types::Stack {
             ..Default::default()
         }),
         leaving: vec![types::NetworkId::from_number(5)],
-        deployment: Some(types::deployment::Deployment {
-            number: 2,
-            ..Default::default()
-        }),
+        deployment: Some(types::deployment::Deployment { number: 2, ..Default::default() }),
     }
 }
 
 #[test]
 fn actions_roundtrip() {
-    let status = TaskStatus {
-        state: TaskState::Running,
-        ..TaskStatus::default()
-    };
+    let status = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
     let transaction = Transaction {
         now: Timestamp(77),
         actions: vec![
@@ -81,18 +63,12 @@ fn actions_roundtrip() {
             Action::Create(node().into()),
             Action::Update(task(3).into()),
             Action::Create(stack().into()),
-            Action::Remove {
-                id: ObjectId::Task(TaskId::from_number(3)),
-                version: None,
-            },
+            Action::Remove { id: ObjectId::Task(TaskId::from_number(3)), version: None },
             Action::Remove {
                 id: ObjectId::Service(ServiceId::from_number(1)),
                 version: Some(Version { index: 4 }),
             },
-            Action::TaskStatus {
-                task: TaskId::from_number(3),
-                status: status.clone(),
-            },
+            Action::TaskStatus { task: TaskId::from_number(3), status: status.clone() },
             Action::TaskConnect {
                 task: TaskId::from_number(3),
                 attachment: types::network::NetworkAttachment {
@@ -105,10 +81,7 @@ fn actions_roundtrip() {
                 task: TaskId::from_number(3),
                 network: types::NetworkId::from_number(5),
             },
-            Action::TaskDesired {
-                task: TaskId::from_number(3),
-                desired: TaskState::Remove,
-            },
+            Action::TaskDesired { task: TaskId::from_number(3), desired: TaskState::Remove },
             Action::TaskAssign {
                 task: TaskId::from_number(3),
                 node: NodeId::generate(&mut OsRandom),
@@ -126,10 +99,7 @@ fn actions_roundtrip() {
             },
             Action::Recover {
                 node: NodeId::from_number(9),
-                member: types::node::ManagerStatus {
-                    raft_id: 5,
-                    addr: "10.0.0.1:2377".into(),
-                },
+                member: types::node::ManagerStatus { raft_id: 5, addr: "10.0.0.1:2377".into() },
             },
             Action::NodeStatus {
                 node: NodeId::from_number(9),
@@ -145,10 +115,7 @@ fn actions_roundtrip() {
 #[test]
 fn results_roundtrip() {
     let version = Version { index: 12 };
-    assert_eq!(
-        decode_outcome(&encode_outcome(version, &Ok(()))).unwrap(),
-        Ok(version)
-    );
+    assert_eq!(decode_outcome(&encode_outcome(version, &Ok(()))).unwrap(), Ok(version));
     for reason in [
         RefusalReason::Malformed,
         RefusalReason::Exists,
@@ -156,11 +123,7 @@ fn results_roundtrip() {
         RefusalReason::NotFound,
         RefusalReason::Stale,
     ] {
-        let refusal = Refusal {
-            action: 3,
-            reason,
-            object: "service web".into(),
-        };
+        let refusal = Refusal { action: 3, reason, object: "service web".into() };
         let bytes = encode_outcome(version, &Err(refusal.clone()));
         assert_eq!(decode_outcome(&bytes).unwrap(), Err(refusal));
     }
@@ -177,15 +140,7 @@ fn snapshot_restores_objects_indexes_and_shared_specs() {
         create(task(2).into()),
         create(stack().into()),
     ];
-    state
-        .apply(
-            Version { index: 5 },
-            &Transaction {
-                now: Timestamp(1),
-                actions,
-            },
-        )
-        .unwrap();
+    state.apply(Version { index: 5 }, &Transaction { now: Timestamp(1), actions }).unwrap();
 
     let restored = decode_snapshot(&encode_snapshot(&state)).unwrap();
 
@@ -195,29 +150,16 @@ fn snapshot_restores_objects_indexes_and_shared_specs() {
     assert!(restored.stack_by_name("shop").is_some());
     let history = restored.history(crate::ObjectId::Stack(stack().id));
     assert_eq!(history[0].objects(), stack().previous);
-    let tasks: Vec<_> = restored
-        .tasks_in_slot(ServiceId::from_number(1), 1)
-        .collect();
+    let tasks: Vec<_> = restored.tasks_in_slot(ServiceId::from_number(1), 1).collect();
     assert_eq!(tasks.len(), 2);
-    assert!(
-        Arc::ptr_eq(&tasks[0].spec, &tasks[1].spec),
-        "tasks of one spec share it"
-    );
+    assert!(Arc::ptr_eq(&tasks[0].spec, &tasks[1].spec), "tasks of one spec share it");
 }
 
 #[test]
 fn truncated_snapshot_is_rejected() {
     let mut state = State::default();
     let actions = vec![Action::Create(service().into())];
-    state
-        .apply(
-            Version { index: 5 },
-            &Transaction {
-                now: Timestamp(1),
-                actions,
-            },
-        )
-        .unwrap();
+    state.apply(Version { index: 5 }, &Transaction { now: Timestamp(1), actions }).unwrap();
     let bytes = encode_snapshot(&state);
     assert!(decode_snapshot(&bytes[..bytes.len() - 3]).is_err());
 }
@@ -252,10 +194,7 @@ fn objects_of_earlier_versions_are_complete() {
 fn large_snapshots_roundtrip_with_and_without_shared_specs() {
     let mut sizes = vec![];
     for feature_level in [3, 4] {
-        let cluster = types::Cluster {
-            feature_level,
-            ..types::testing::cluster()
-        };
+        let cluster = types::Cluster { feature_level, ..types::testing::cluster() };
         let mut earlier = types::TaskSpec::default();
         earlier.container.image = "web:0".into();
         let earlier = Arc::new(earlier);
@@ -264,30 +203,20 @@ fn large_snapshots_roundtrip_with_and_without_shared_specs() {
             Object::from(Task {
                 slot: (number % 7).into(),
                 node_id: Some(NodeId::from_number((number % 5).into())),
-                spec: if number % 3 == 0 {
-                    earlier.clone()
-                } else {
-                    task.spec.clone()
-                },
+                spec: if number % 3 == 0 { earlier.clone() } else { task.spec.clone() },
                 ..task
             })
         });
         let objects = [cluster.into(), service().into()].into_iter().chain(tasks);
-        let transaction = Transaction {
-            now: Timestamp(77),
-            actions: objects.map(Action::Create).collect(),
-        };
+        let transaction =
+            Transaction { now: Timestamp(77), actions: objects.map(Action::Create).collect() };
         let mut state = State::default();
         state.apply(Version { index: 1 }, &transaction).unwrap();
         let bytes = encode_snapshot(&state);
         let decoded = decode_snapshot(&bytes).unwrap();
         let (service, node) = (service().id, NodeId::from_number(2));
         assert!(decoded.objects().eq(state.objects()));
-        assert!(
-            decoded
-                .tasks_of_service(service)
-                .eq(state.tasks_of_service(service))
-        );
+        assert!(decoded.tasks_of_service(service).eq(state.tasks_of_service(service)));
         assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
         let specs: std::collections::BTreeSet<_> =
             decoded.tasks().map(|it| Arc::as_ptr(&it.spec)).collect();

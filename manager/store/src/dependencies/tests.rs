@@ -21,10 +21,7 @@ fn task(slot: u64, state: TaskState) -> Task {
         service_name: "db".into(),
         node_id: Some(NodeId::from_number(1)),
         slot,
-        status: TaskStatus {
-            state,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state, ..TaskStatus::default() },
         spec_version: Version { index: 1 },
         ..types::testing::task(1)
     }
@@ -37,33 +34,18 @@ fn reason(
     edit: impl FnOnce(&mut Service),
     tasks: Vec<Task>,
 ) -> String {
-    let spec = |name: &str| ServiceSpec {
-        name: name.into(),
-        ..ServiceSpec::default()
-    };
+    let spec = |name: &str| ServiceSpec { name: name.into(), ..ServiceSpec::default() };
     let mut db = Service::new(DB, spec("db"));
     edit(&mut db);
     let run = db.job_iteration();
-    let dependency = Dependency {
-        service: "db".into(),
-        condition,
-        restart,
-        required: true,
-    };
-    let web = Service::new(
-        ServiceId::MIN,
-        ServiceSpec {
-            depends_on: vec![dependency],
-            ..spec("web")
-        },
-    );
+    let dependency = Dependency { service: "db".into(), condition, restart, required: true };
+    let web =
+        Service::new(ServiceId::MIN, ServiceSpec { depends_on: vec![dependency], ..spec("web") });
     let mut state = State::default();
     let mut apply = |object: Object| {
         let index = state.version().index + 1;
-        let transaction = Transaction {
-            now: Timestamp(index),
-            actions: vec![Action::Create(object)],
-        };
+        let transaction =
+            Transaction { now: Timestamp(index), actions: vec![Action::Create(object)] };
         state.apply(Version { index }, &transaction).unwrap();
     };
     apply(db.into());
@@ -82,16 +64,10 @@ fn reason(
 fn tasks_wait_for_the_condition() {
     let starting = |pid| {
         let mut task = task(1, Starting);
-        task.status.container_status = Some(ContainerStatus {
-            pid,
-            ..ContainerStatus::default()
-        });
+        task.status.container_status = Some(ContainerStatus { pid, ..ContainerStatus::default() });
         task
     };
-    let stopping = Task {
-        desired_state: TaskState::Shutdown,
-        ..task(1, Running)
-    };
+    let stopping = Task { desired_state: TaskState::Shutdown, ..task(1, Running) };
     for (condition, tasks, expected) in [
         (Started, vec![], "waiting for db to start"),
         (Started, vec![starting(0)], "waiting for db to start"),
@@ -99,26 +75,10 @@ fn tasks_wait_for_the_condition() {
         (Started, vec![stopping], "waiting for db to start"),
         (Healthy, vec![starting(7)], "waiting for db to be healthy"),
         (Healthy, vec![task(1, Failed), task(2, Running)], ""),
-        (
-            Completed,
-            vec![task(1, Running)],
-            "waiting for db to complete",
-        ),
-        (
-            Completed,
-            vec![task(1, Complete)],
-            "waiting for db to complete",
-        ),
-        (
-            Completed,
-            vec![task(1, Complete), task(2, Failed)],
-            "waiting for db to complete",
-        ),
-        (
-            Completed,
-            vec![task(1, Complete), task(2, Failed), task(2, Complete)],
-            "",
-        ),
+        (Completed, vec![task(1, Running)], "waiting for db to complete"),
+        (Completed, vec![task(1, Complete)], "waiting for db to complete"),
+        (Completed, vec![task(1, Complete), task(2, Failed)], "waiting for db to complete"),
+        (Completed, vec![task(1, Complete), task(2, Failed), task(2, Complete)], ""),
     ] {
         let shown = format!("{condition:?} {tasks:?}");
         let two = |db: &mut Service| db.spec.mode = ServiceMode::Replicated { replicas: 2 };
@@ -139,14 +99,8 @@ fn only_the_current_run_of_a_job_counts() {
             });
         }
     };
-    assert_eq!(
-        reason(Completed, false, job(1), vec![task(0, Complete)]),
-        ""
-    );
-    assert_eq!(
-        reason(Completed, false, job(1), vec![]),
-        "waiting for db to complete"
-    );
+    assert_eq!(reason(Completed, false, job(1), vec![task(0, Complete)]), "");
+    assert_eq!(reason(Completed, false, job(1), vec![]), "waiting for db to complete");
 }
 
 #[test]
@@ -154,11 +108,7 @@ fn restarts_wait_for_the_end_of_an_update() {
     let old = || {
         let mut spec = TaskSpec::default();
         spec.container.image = "old".into();
-        Task {
-            spec: Arc::new(spec),
-            spec_version: Version::default(),
-            ..task(1, Running)
-        }
+        Task { spec: Arc::new(spec), spec_version: Version::default(), ..task(1, Running) }
     };
     let paused = |db: &mut Service| {
         db.update_status = Some(UpdateStatus {

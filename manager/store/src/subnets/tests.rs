@@ -6,32 +6,19 @@ use super::*;
 use crate::{Action, Object, Transaction};
 
 fn network(id: u128, name: &str, vnis: &str) -> Network {
-    let mut spec = NetworkSpec {
-        name: name.into(),
-        ..NetworkSpec::default()
-    };
+    let mut spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
     if !vnis.is_empty() {
         spec.options.insert(VNIS_KEY.into(), vnis.into());
     }
-    Network {
-        id: NetworkId::from_number(id),
-        meta: Meta::default(),
-        spec,
-        subnets: vec![],
-    }
+    Network { id: NetworkId::from_number(id), meta: Meta::default(), spec, subnets: vec![] }
 }
 
 fn state(pools: &[(&str, u8)], networks: Vec<Network>) -> State {
     let mut spec = ClusterSpec::default();
-    let pools = pools.iter().map(|(base, size)| SubnetPool {
-        base: base.parse().unwrap(),
-        size: *size,
-    });
+    let pools =
+        pools.iter().map(|(base, size)| SubnetPool { base: base.parse().unwrap(), size: *size });
     spec.network.pools = pools.collect();
-    let cluster = Cluster {
-        spec,
-        ..types::testing::cluster()
-    };
+    let cluster = Cluster { spec, ..types::testing::cluster() };
     let mut state = State::default();
     let objects = networks.into_iter().map(Object::from);
     let actions = [Object::from(cluster)].into_iter().chain(objects);
@@ -81,10 +68,7 @@ fn exhausted_pools_are_reported() {
         .map(|id| chooser.choose(&network(id, "n", "")).unwrap()[0])
         .map(|s| (s.subnet.to_string(), s.vni))
         .collect();
-    assert_eq!(
-        subnets,
-        [("10.0.0.0/30".into(), 4096), ("10.1.0.0/30".into(), 4097)]
-    );
+    assert_eq!(subnets, [("10.0.0.0/30".into(), 4096), ("10.1.0.0/30".into(), 4097)]);
     let error = chooser.choose(&network(3, "n", "")).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -133,10 +117,7 @@ fn subnets_of_machines_are_avoided() {
         assert_eq!(chosen(&state, &ingress)[0].0, expected);
     }
     // Class E addresses are avoided only as long as there are others.
-    for (used, expected) in [
-        ("241.0.5.5/32", "241.1.0.0/16"),
-        ("240.0.0.0/4", "241.0.0.0/16"),
-    ] {
+    for (used, expected) in [("241.0.5.5/32", "241.1.0.0/16"), ("240.0.0.0/4", "241.0.0.0/16")] {
         let state = with(&[], &[used]);
         assert_eq!(chosen(&state, &ingress)[0].0, expected);
     }

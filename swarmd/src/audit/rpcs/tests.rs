@@ -24,12 +24,7 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
     let gate = Gate::new(policy.unwrap(), &Audit::new(&control, &journal));
     let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
     let body = [&[0][..], &length, &message.encode_to_vec()].concat();
-    let user = UnixPeer {
-        uid: 7,
-        gid: 7,
-        pid: 1,
-        is_allowed: true,
-    };
+    let user = UnixPeer { uid: 7, gid: 7, pid: 1, is_allowed: true };
     let request = http::Request::post(path).extension(user);
     let request = request.body(Body::new(Full::new(bytes::Bytes::from(body))));
     let service = tower::service_fn(move |_| {
@@ -43,11 +38,7 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
 #[tokio::test]
 async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
     let looks = ["Get", "List", "Watch", "Inspect", "Plan", "Wait"];
-    let other_reads = [
-        "Control/ServiceLogs",
-        "Containers/ReadLogs",
-        "Images/Verify",
-    ];
+    let other_reads = ["Control/ServiceLogs", "Containers/ReadLogs", "Images/Verify"];
     for path in proto::RPCS {
         let (_, callers) = RULES.iter().find(|(rpc, _)| rpc == path).unwrap();
         let name = short_name(path);
@@ -60,39 +51,27 @@ async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
             // This service has no API without the caller.
             assert_eq!((service, events.len()), ("Control", 0), "{path}");
         } else if SESSIONS.contains(&name) {
-            let request = ContainerRequest {
-                method: method.to_owned(),
-                ..ContainerRequest::default()
-            };
+            let request =
+                ContainerRequest { method: method.to_owned(), ..ContainerRequest::default() };
             assert!(request.events().is_some(), "{path}");
         } else {
-            let authors = events
-                .iter()
-                .map(|event| (event.attribute("user"), event.attribute("request")));
+            let authors =
+                events.iter().map(|event| (event.attribute("user"), event.attribute("request")));
             assert_eq!(authors.collect::<Vec<_>>(), [("user 7", method)], "{path}");
         }
     }
     for name in [READS, IN_RAFT_LOG, SESSIONS].concat() {
-        assert!(
-            proto::RPCS.iter().any(|path| short_name(path) == name),
-            "{name}"
-        );
+        assert!(proto::RPCS.iter().any(|path| short_name(path) == name), "{name}");
     }
 }
 
 #[tokio::test]
 async fn records_contain_names_and_failures_but_no_keys() {
-    let message = Pair {
-        first: "first".to_owned(),
-        second: "second".to_owned(),
-    };
+    let message = Pair { first: "first".to_owned(), second: "second".to_owned() };
     for (name, expected) in [
         ("Volumes/Remove", ["volume", "first", ""]),
         ("LocalContainers/Rename", ["container", "first", "second"]),
-        (
-            "LocalNetworks/DisconnectNetwork",
-            ["network", "second", "first"],
-        ),
+        ("LocalNetworks/DisconnectNetwork", ["network", "second", "first"]),
         ("Images/Pull", ["image", "first", ""]),
         ("Images/Load", ["image", "", ""]),
         ("Plugins/Install", ["daemon", "first", "second"]),
@@ -102,13 +81,8 @@ async fn records_contain_names_and_failures_but_no_keys() {
     ] {
         let path = proto::RPCS.iter().find(|path| short_name(path) == name);
         let events = call(path.unwrap(), &message, Status::not_found("missing")).await;
-        let results = events
-            .iter()
-            .map(|event| (&*event.action, event.attribute("error")));
-        assert_eq!(
-            results.collect::<Vec<_>>(),
-            [("request", ""), ("fail", "missing")]
-        );
+        let results = events.iter().map(|event| (&*event.action, event.attribute("error")));
+        assert_eq!(results.collect::<Vec<_>>(), [("request", ""), ("fail", "missing")]);
         for event in events {
             let found = ["type", "name", "subject"].map(|name| event.attribute(name));
             assert_eq!(found, expected, "{name}");

@@ -7,12 +7,7 @@ const NOW: Timestamp = Timestamp(1_000_000_000_000_000_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn certificate(role: NodeRole) -> Certificate {
-    Certificate {
-        role,
-        not_before: NOW,
-        not_after: NOW.plus(DAY * 90),
-        due: NOW.plus(DAY * 50),
-    }
+    Certificate { role, not_before: NOW, not_after: NOW.plus(DAY * 90), due: NOW.plus(DAY * 50) }
 }
 
 /// A node that has run for some time.
@@ -26,11 +21,7 @@ fn worker() -> Facts {
 }
 
 fn running(is_led: bool) -> ManagerState {
-    ManagerState::Running {
-        is_open: true,
-        is_led,
-        has_peers: true,
-    }
+    ManagerState::Running { is_open: true, is_led, has_peers: true }
 }
 
 fn manager() -> Facts {
@@ -56,11 +47,7 @@ fn expired(facts: &mut Facts) {
 }
 
 fn failed_renewal(may_issue_own: bool) -> RenewalError {
-    RenewalError {
-        reason: "no manager answers".to_owned(),
-        is_unknown: false,
-        may_issue_own,
-    }
+    RenewalError { reason: "no manager answers".to_owned(), is_unknown: false, may_issue_own }
 }
 
 /// Compares actions and status, after a second without other events.
@@ -103,22 +90,14 @@ fn unchanged_node_waits_for_its_renewal() {
 
 #[test]
 fn join() {
-    let new = Facts {
-        has_agent: false,
-        is_known: false,
-        ..worker()
-    };
+    let new = Facts { has_agent: false, is_known: false, ..worker() };
     check(new.clone(), &[StartAgent], Pending);
     check(after(new, |it| it.has_agent = true), &[], Pending);
     check(worker(), &[], Active);
     // A manager is started with the join, and opened when it has received the state.
     let joining = after(manager(), |it| {
         it.membership = Membership::Unknown;
-        it.manager = ManagerState::Running {
-            is_open: false,
-            is_led: false,
-            has_peers: false,
-        };
+        it.manager = ManagerState::Running { is_open: false, is_led: false, has_peers: false };
     });
     check(joining.clone(), &[], Pending);
     let joined = after(joining, |it| it.membership = Membership::Member);
@@ -192,10 +171,7 @@ fn evicted_from_the_raft_group() {
     let deleted = after(stopped, |it| it.raft_log_deleted(Ok(()), NOW));
     check(deleted.clone(), &[RenewCertificate], Pending);
     // Only a new certificate starts another manager.
-    for (role, next) in [
-        (NodeRole::Worker, vec![]),
-        (NodeRole::Manager, vec![StartManager]),
-    ] {
+    for (role, next) in [(NodeRole::Worker, vec![]), (NodeRole::Manager, vec![StartManager])] {
         let renewed = after(deleted.clone(), |it| it.renewed(certificate(role), NOW));
         let now = NOW.plus(Duration::from_secs(1));
         let mut decided = decide(&renewed, now);
@@ -216,10 +192,7 @@ fn removed_from_the_cluster() {
     let removed = after(unconfirmed, |it| it.is_removed = true);
     check(removed, &[ArchiveState], Error);
     let unknown = after(worker(), |it| {
-        let error = RenewalError {
-            is_unknown: true,
-            ..failed_renewal(true)
-        };
+        let error = RenewalError { is_unknown: true, ..failed_renewal(true) };
         it.renewal_failed(error, NOW);
     });
     check(unknown, &[], Error);
@@ -256,11 +229,7 @@ fn exposed_key() {
 
 #[test]
 fn locked() {
-    let locked = Facts {
-        is_known: true,
-        has_raft_log: true,
-        ..Facts::default()
-    };
+    let locked = Facts { is_known: true, has_raft_log: true, ..Facts::default() };
     check(locked.clone(), &[], Locked);
     let unlocked = after(locked.clone(), |it| {
         it.certificate = Some(certificate(NodeRole::Manager));
@@ -302,10 +271,7 @@ fn leave_and_stop() {
     let table = [
         (worker(), vec![DeleteState]),
         (manager(), vec![LeaveRaftGroup, DeleteState]),
-        (
-            after(manager(), |it| it.manager = ManagerState::Stopped),
-            vec![DeleteState],
-        ),
+        (after(manager(), |it| it.manager = ManagerState::Stopped), vec![DeleteState]),
     ];
     for (facts, actions) in table {
         // Whatever else is due.
@@ -342,11 +308,7 @@ fn repeat(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp)) -> u
 fn no_action_repeats_without_pause() {
     // Two actions per pause at most, and some more at the beginning.
     let max = 2 * usize::try_from(DAY.as_secs() / 30).unwrap() + 50;
-    let expiring = |role| Certificate {
-        due: NOW,
-        not_after: NOW,
-        ..certificate(role)
-    };
+    let expiring = |role| Certificate { due: NOW, not_after: NOW, ..certificate(role) };
     let rejected = |facts: &mut Facts| facts.rejection = Some(Rejection::Certificate);
     for role in [NodeRole::Worker, NodeRole::Manager] {
         let start = match role {

@@ -21,11 +21,7 @@ pub(super) fn create(programs: &Programs, managers: usize, workers: usize) -> Re
         if number == 0 {
             call(node, "POST /swarm/init", &addresses(node))?;
         } else {
-            let role = if number < managers {
-                "Manager"
-            } else {
-                "Worker"
-            };
+            let role = if number < managers { "Manager" } else { "Worker" };
             call(node, "POST /swarm/join", &join_request(first, node, role)?)?;
         }
     }
@@ -58,20 +54,14 @@ pub(super) fn join_request(manager: &Node, node: &Node, role: &str) -> Result<Va
 pub(super) fn wait_ready(lab: &Lab) -> Result<()> {
     wait("the nodes to be ready", || {
         let nodes = list(lab.node(0), "/nodes")?;
-        let ready = nodes
-            .iter()
-            .filter(|node| node["Status"]["State"] == "ready");
+        let ready = nodes.iter().filter(|node| node["Status"]["State"] == "ready");
         Ok(ready.count() == lab.nodes().len())
     })
 }
 
 /// Makes a call that must succeed.
 pub(super) fn call(node: &Node, call: &str, body: &Value) -> Result<Value> {
-    let body = if body.is_null() {
-        String::new()
-    } else {
-        body.to_string()
-    };
+    let body = if body.is_null() { String::new() } else { body.to_string() };
     let response = http::request(node, call, body)?;
     ensure!(response.status < 300, "{call}: {}", response.text());
     Ok(response.json().unwrap_or_default())
@@ -94,11 +84,7 @@ pub(super) fn spec(name: &str, replicas: usize) -> Value {
 /// Adds an overlay network to a service. It gets no virtual IP, because Docker would need IPVS in the
 /// kernel, so Docker has less to do than swarmd.
 pub(super) fn on_overlay(node: &Node, mut spec: Value) -> Result<Value> {
-    call(
-        node,
-        "POST /networks/create",
-        &json!({"Name": "net", "Driver": "overlay"}),
-    )?;
+    call(node, "POST /networks/create", &json!({"Name": "net", "Driver": "overlay"}))?;
     spec["TaskTemplate"]["Networks"] = json!([{"Target": "net"}]);
     spec["EndpointSpec"] = json!({"Mode": "dnsrr"});
     Ok(spec)

@@ -15,14 +15,10 @@ const REPLICAS: u64 = 3;
 
 pub(super) fn cost(results: &mut Results) -> Result<()> {
     let swarm = SimulatedSwarm::start(COUNT)?;
-    let SimulatedSwarm {
-        cluster, workers, ..
-    } = &swarm;
+    let SimulatedSwarm { cluster, workers, .. } = &swarm;
     workers.block_on(async {
         for number in 0..COUNT {
-            cluster.machines[0]
-                .create_service(&format!("s{number}"), REPLICAS)
-                .await?;
+            cluster.machines[0].create_service(&format!("s{number}"), REPLICAS).await?;
         }
         settled(&cluster.machines[0]).await
     })?;
@@ -30,10 +26,7 @@ pub(super) fn cost(results: &mut Results) -> Result<()> {
     workers.block_on(enable(&cluster.machines[0]))?;
     let with = percentages()?;
     workers.block_on(settled(&cluster.machines[0]))?;
-    let added = with
-        .iter()
-        .zip(&without)
-        .map(|(with, without)| with - without);
+    let added = with.iter().zip(&without).map(|(with, without)| with - without);
     results.add("releases.nodes1000.autoscaling", "%", added.collect());
     results.add("releases.nodes1000.leader_without", "%", without);
     results.add("releases.nodes1000.leader_with", "%", with);
@@ -42,18 +35,10 @@ pub(super) fn cost(results: &mut Results) -> Result<()> {
 
 async fn enable(leader: &Machine) -> Result<()> {
     let mut control = leader.control().await?;
-    let list = control
-        .list_services(ListServicesRequest::default())
-        .await?;
-    for service in list
-        .into_inner()
-        .services
-        .into_iter()
-        .filter_map(|view| view.service)
-    {
+    let list = control.list_services(ListServicesRequest::default()).await?;
+    for service in list.into_inner().services.into_iter().filter_map(|view| view.service) {
         let mut spec = service.spec.context("a spec")?;
-        spec.labels
-            .insert(AUTOSCALE.to_owned(), "max=10,cpu=0.6".to_owned());
+        spec.labels.insert(AUTOSCALE.to_owned(), "max=10,cpu=0.6".to_owned());
         let version = service.meta.context("a version")?.version;
         let update = UpdateServiceRequest {
             id: service.id,
@@ -69,17 +54,9 @@ async fn enable(leader: &Machine) -> Result<()> {
 /// Waits until all tasks run, and no report is missing.
 async fn settled(leader: &Machine) -> Result<()> {
     eventually("all tasks", async || {
-        let list = leader
-            .control()
-            .await?
-            .list_services(ListServicesRequest::default())
-            .await?;
+        let list = leader.control().await?.list_services(ListServicesRequest::default()).await?;
         for view in list.into_inner().services {
-            let problem = view
-                .service
-                .and_then(|it| it.scaling)
-                .unwrap_or_default()
-                .problem;
+            let problem = view.service.and_then(|it| it.scaling).unwrap_or_default().problem;
             ensure!(
                 view.running_tasks == REPLICAS && problem.is_empty(),
                 "{} tasks run. {problem}",

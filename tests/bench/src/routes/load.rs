@@ -17,12 +17,8 @@ use swarm_e2e::clients::{self, Client};
 use super::{HOST, RUNS, deploy, memory, p99};
 use crate::results::Results;
 
-const PROXIES: [(&str, u16); 4] = [
-    ("swarm-proxy", 443),
-    ("caddy", 8441),
-    ("traefik", 8442),
-    ("nginx", 8443),
-];
+const PROXIES: [(&str, u16); 4] =
+    [("swarm-proxy", 443), ("caddy", 8441), ("traefik", 8442), ("nginx", 8443)];
 
 /// Loads a URL. Returns the requests per second, and the 99th percentile in ms.
 type Tool = fn(&Node, &str) -> Result<(f64, f64)>;
@@ -42,23 +38,16 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
     lab.outside(|| wait_for("the backend", || site.get(address, "/kib", &[]).map(Ok)))?;
 
     let ingress = lab.node(0).ctl_json(&["network", "inspect", "ingress"])?;
-    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"]
-        .as_str()
-        .context("no subnet")?;
+    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().context("no subnet")?;
     let mut peers = start_peers(&lab, task.address_in(subnet)?)?;
     let client = lab.add_node()?;
-    std::fs::write(
-        lab.node(client).own_etc()?.join("hosts"),
-        format!("{address} {HOST}\n"),
-    )?;
+    std::fs::write(lab.node(client).own_etc()?.join("hosts"), format!("{address} {HOST}\n"))?;
 
     let mut runs = BTreeMap::<_, Vec<f64>>::new();
     for (proxy, port) in PROXIES.repeat(RUNS) {
         lab.outside(|| wait_for(proxy, || Ok(Ok(TcpStream::connect((address, port))?))))?;
         let mut add = |name: &str, unit, value| {
-            runs.entry((format!("{proxy}.{name}"), unit))
-                .or_default()
-                .push(value)
+            runs.entry((format!("{proxy}.{name}"), unit)).or_default().push(value)
         };
         for (name, tool) in TOOLS {
             let (rate, p99) = tool(lab.node(client), &format!("https://{HOST}:{port}/kib"))?;
@@ -82,10 +71,7 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
 /// Writes the configuration of an nginx, and returns its command.
 fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
     for package in Debian::open(&clients::directory()?.join("debian"))?.packages(&["nginx"])? {
-        run(Command::new("dpkg-deb")
-            .arg("-x")
-            .arg(package)
-            .arg(lab.dir().join(name)))?;
+        run(Command::new("dpkg-deb").arg("-x").arg(package).arg(lab.dir().join(name)))?;
     }
     let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|it| format!("{it}_temp_path {name}/tmp;"))
@@ -95,9 +81,7 @@ fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
          http {{ access_log off; keepalive_requests 1000000; {paths} {servers} }}"
     );
     std::fs::write(lab.dir().join(format!("{name}.conf")), config)?;
-    Ok(format!(
-        "{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf"
-    ))
+    Ok(format!("{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf"))
 }
 
 /// They end with the node. Each keeps enough connections to the backend for all clients.
@@ -123,8 +107,7 @@ fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
     std::fs::write(lab.dir().join("Caddyfile"), caddy)?;
     std::fs::write(lab.dir().join("routers.yaml"), traefik.to_string())?;
     let install = |peer: Client| -> Result<PathBuf> {
-        peer.install()
-            .with_context(|| format!("{peer:?} is missing"))
+        peer.install().with_context(|| format!("{peer:?} is missing"))
     };
     let script = format!(
         "cd; {nginx} & {} run 2>caddy.log & {} --global.checknewversion=false --entrypoints.tls.address=:8442 \
@@ -133,77 +116,42 @@ fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
         install(Client::Traefik)?.display(),
     );
     let mut shell = lab.node(0).command("env")?;
-    shell.args([
-        "-i",
-        &format!("HOME={}", lab.dir().display()),
-        "sh",
-        "-c",
-        &script,
-    ]);
+    shell.args(["-i", &format!("HOME={}", lab.dir().display()), "sh", "-c", &script]);
     Ok(shell.stdout(Stdio::null()).spawn()?)
 }
 
 /// The word at this distance from a marker.
 fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
     let words = words(output);
-    let index = words
-        .iter()
-        .position(|it| *it == marker)
-        .and_then(|it| it.checked_add_signed(distance));
-    index
-        .and_then(|it| words.get(it).copied())
-        .with_context(|| format!("no {marker} in {output}"))
+    let index =
+        words.iter().position(|it| *it == marker).and_then(|it| it.checked_add_signed(distance));
+    index.and_then(|it| words.get(it).copied()).with_context(|| format!("no {marker} in {output}"))
 }
 
 /// HTTP/1.1 on 64 connections. For the latency, each waits before its first request, because wrk would count the
 /// time of its own handshakes. That script would limit the rate.
 fn wrk(client: &Node, url: &str) -> Result<(f64, f64)> {
     let script = client.dir().join("wait.lua");
-    std::fs::write(
-        &script,
-        "n = 0 function delay() n = n + 1 return n <= 64 and 400 or 0 end",
-    )?;
+    std::fs::write(&script, "n = 0 function delay() n = n + 1 return n <= 64 and 400 or 0 end")?;
     let load = |options: &str| {
-        let output = run(client
-            .command("wrk")?
-            .args(words("-t1 -c64 -d2s"))
-            .args(words(options))
-            .arg(url))?;
-        ensure!(
-            !output.contains("Non-2xx") && !output.contains("errors"),
-            "{output}"
-        );
+        let output =
+            run(client.command("wrk")?.args(words("-t1 -c64 -d2s")).args(words(options)).arg(url))?;
+        ensure!(!output.contains("Non-2xx") && !output.contains("errors"), "{output}");
         Ok(output)
     };
     let latencies = load(&format!("--latency -s {}", script.display()))?;
-    let p99 = types::duration::parse(word(&latencies, "99%", 1)?)
-        .ok()
-        .context("no duration")?;
-    Ok((
-        word(&load("")?, "Requests/sec:", 1)?.parse()?,
-        p99.as_secs_f64() * 1e3,
-    ))
+    let p99 = types::duration::parse(word(&latencies, "99%", 1)?).ok().context("no duration")?;
+    Ok((word(&load("")?, "Requests/sec:", 1)?.parse()?, p99.as_secs_f64() * 1e3))
 }
 
 /// HTTP/2 on 8 connections with 8 streams each.
 fn h2load(client: &Node, url: &str) -> Result<(f64, f64)> {
     let log = client.dir().join("h2load.tsv");
     std::fs::write(&log, "")?;
-    let output = run(client
-        .command("h2load")?
-        .args(words("-c8 -m8 -D3 --log-file"))
-        .arg(&log)
-        .arg(url))?;
-    ensure!(
-        output.contains("protocol: h2") && word(&output, "failed,", -1)? == "0",
-        "{output}"
-    );
+    let output =
+        run(client.command("h2load")?.args(words("-c8 -m8 -D3 --log-file")).arg(&log).arg(url))?;
+    ensure!(output.contains("protocol: h2") && word(&output, "failed,", -1)? == "0", "{output}");
     let log = std::fs::read_to_string(log)?;
-    let micros = log
-        .lines()
-        .filter_map(|line| line.split('\t').nth(2)?.parse().ok());
-    Ok((
-        word(&output, "req/s,", -1)?.parse()?,
-        p99(micros.collect()) / 1e3,
-    ))
+    let micros = log.lines().filter_map(|line| line.split('\t').nth(2)?.parse().ok());
+    Ok((word(&output, "req/s,", -1)?.parse()?, p99(micros.collect()) / 1e3))
 }

@@ -73,10 +73,8 @@ impl Leader {
     /// Adds a node in one of ten zones. Every second one has the label `disk=ssd`.
     pub(super) fn join(&mut self) -> Result<()> {
         let number = self.nodes.len();
-        let mut node = Node {
-            id: NodeId::generate(&mut self.ids),
-            ..types::testing::node(number as u128)
-        };
+        let mut node =
+            Node { id: NodeId::generate(&mut self.ids), ..types::testing::node(number as u128) };
         let labels = [
             ("zone", format!("z{}", number % 10)),
             ("disk", ["ssd", "hdd"][number % 2].to_owned()),
@@ -102,9 +100,7 @@ impl Leader {
         let spec = ServiceSpec {
             name: format!("s{id}"),
             task: Arc::new(spec.clone()),
-            mode: ServiceMode::Replicated {
-                replicas: replicas as u64,
-            },
+            mode: ServiceMode::Replicated { replicas: replicas as u64 },
             ..ServiceSpec::default()
         };
         self.commit([Action::Create(Service::new(id, spec).into())])?;
@@ -171,10 +167,8 @@ fn report(change: &Change, down: &BTreeSet<NodeId>) -> Option<Action> {
     let task = change.new.as_ref()?.as_task()?;
     let state = task.desired_state.min(TaskState::Shutdown);
     let is_behind = task.holds_resources() && task.status.state < state;
-    (is_behind && !down.contains(&task.node_id?)).then(|| Action::TaskStatus {
-        task: task.id,
-        status: status(state),
-    })
+    (is_behind && !down.contains(&task.node_id?))
+        .then(|| Action::TaskStatus { task: task.id, status: status(state) })
 }
 
 pub(super) fn status(state: TaskState) -> TaskStatus {

@@ -45,21 +45,11 @@ pub(super) fn never_empty(history: &History) -> Findings {
     let writes = history.requests.iter().filter(|request| {
         matches!(request.kind, RequestKind::Write(_)) && request.outcome == Outcome::Done
     });
-    let first = writes
-        .map(|request| request.span.end)
-        .min()
-        .unwrap_or(Time::MAX);
-    let empty = history
-        .containers
-        .iter()
-        .filter(|container| container.is_empty && container.start > first);
+    let first = writes.map(|request| request.span.end).min().unwrap_or(Time::MAX);
+    let empty =
+        history.containers.iter().filter(|container| container.is_empty && container.start > first);
     empty
-        .map(|container| {
-            (
-                container.start,
-                format!("{container} started on an empty volume"),
-            )
-        })
+        .map(|container| (container.start, format!("{container} started on an empty volume")))
         .collect()
 }
 
@@ -67,8 +57,7 @@ pub(super) fn never_empty(history: &History) -> Findings {
 /// log excuses nothing.
 pub(super) fn audit(history: &History) -> Findings {
     let logs = history.audit.iter();
-    logs.flat_map(|(manager, entries)| audit_of(history, *manager, entries))
-        .collect()
+    logs.flat_map(|(manager, entries)| audit_of(history, *manager, entries)).collect()
 }
 
 fn audit_of(history: &History, manager: usize, entries: &[AuditEntry]) -> Findings {
@@ -104,10 +93,7 @@ fn audit_of(history: &History, manager: usize, entries: &[AuditEntry]) -> Findin
         let first = log.iter().rposition(is_earlier).unwrap_or(0);
         let mut between = log[first..].iter().take_while(|entry| !is_later(entry));
         if !between.any(Option::is_none) {
-            let text = format!(
-                "n{} has neither mark {mark} nor a gap in its place",
-                manager + 1
-            );
+            let text = format!("n{} has neither mark {mark} nor a gap in its place", manager + 1);
             findings.push((own.start, text));
         }
     }

@@ -70,14 +70,7 @@ mod tests {
 
     #[test]
     fn manual_contains_each_limit() {
-        for limit in [
-            DETECTION,
-            RECONNECTION,
-            LINK_FAILURE,
-            REPLACEMENT,
-            WITHDRAWAL,
-            ELECTION,
-        ] {
+        for limit in [DETECTION, RECONNECTION, LINK_FAILURE, REPLACEMENT, WITHDRAWAL, ELECTION] {
             let path = format!("{}/../../docs/{}", env!("CARGO_MANIFEST_DIR"), limit.page);
             let page = std::fs::read_to_string(path).unwrap().replace('\n', " ");
             assert!(page.contains(limit.sentence), "{limit}");

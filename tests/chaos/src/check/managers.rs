@@ -19,10 +19,7 @@ pub(super) fn leader(history: &History) -> Findings {
     for fault in &history.faults {
         if outages::is_partial(fault) {
             obstacles.push(outages::with_reconnection(fault.span));
-        } else if !matches!(
-            outages::effect(fault),
-            Effect::Container | Effect::NoDataPath
-        ) {
+        } else if !matches!(outages::effect(fault), Effect::Container | Effect::NoDataPath) {
             let span = outages::with_reconnection(fault.span);
             failures.extend(fault.nodes.iter().map(|node| (*node, span)));
             // A query to the failed manager has to time out first.
@@ -40,10 +37,7 @@ pub(super) fn leader(history: &History) -> Findings {
         nodes.len() > 1
     }));
     for work in &history.work {
-        if matches!(
-            work.kind,
-            WorkKind::Promote | WorkKind::Demote | WorkKind::Remove
-        ) {
+        if matches!(work.kind, WorkKind::Promote | WorkKind::Demote | WorkKind::Remove) {
             obstacles.push(work.span);
         }
     }
@@ -53,10 +47,7 @@ pub(super) fn leader(history: &History) -> Findings {
         let mut samples = history.leaders.iter();
         samples.any(|sample| sample.leader.is_none() && span.contains(sample.at))
     };
-    for span in outages::leaderless(history)
-        .into_iter()
-        .filter(has_failed_query)
-    {
+    for span in outages::leaderless(history).into_iter().filter(has_failed_query) {
         for span in between_successes(history, span) {
             let limit = ELECTION.time * timeout_factor(history, span) + SLACK;
             let deadline = outages::deadline(span.start, limit, &obstacles);
@@ -154,9 +145,7 @@ mod tests {
             let is_accepted = accepts(leader, |history| {
                 for node in 0..2 {
                     fault(history, FaultKind::KillDaemon, node, 10, 30);
-                    history
-                        .daemon_starts
-                        .push((node, Span::new(secs(30), secs(started))));
+                    history.daemon_starts.push((node, Span::new(secs(30), secs(started))));
                 }
                 lose_leader(history, 10, 50);
             });

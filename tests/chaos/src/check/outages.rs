@@ -54,9 +54,8 @@ pub(super) fn spans(history: &History, node: usize, effects: &[Effect]) -> Vec<S
 
 /// The end of a limit that begins again after each obstacle.
 pub(super) fn deadline(mut start: Time, limit: Duration, obstacles: &[Span]) -> Time {
-    while let Some(obstacle) = obstacles
-        .iter()
-        .find(|obstacle| obstacle.end > start && obstacle.start <= start + limit)
+    while let Some(obstacle) =
+        obstacles.iter().find(|obstacle| obstacle.end > start && obstacle.start <= start + limit)
     {
         start = obstacle.end;
     }

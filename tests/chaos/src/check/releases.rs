@@ -8,28 +8,13 @@ use crate::schedule::WorkKind;
 /// No client sees a candidate at 0 %, and the replicas stay within their limits.
 pub(super) fn check(history: &History) -> Findings {
     let answers = history.candidate_answers.iter();
-    let answers = answers.map(|(at, node)| {
-        (
-            *at,
-            format!("a candidate at 0 % answered through n{}", node + 1),
-        )
-    });
-    let outside = history
-        .web_replicas
-        .iter()
-        .filter(|(_, count)| !(2..=4).contains(count));
-    let outside = outside.map(|(at, count)| {
-        (
-            *at,
-            format!("the web service had {count} replicas, not 2 to 4"),
-        )
-    });
+    let answers = answers
+        .map(|(at, node)| (*at, format!("a candidate at 0 % answered through n{}", node + 1)));
+    let outside = history.web_replicas.iter().filter(|(_, count)| !(2..=4).contains(count));
+    let outside = outside
+        .map(|(at, count)| (*at, format!("the web service had {count} replicas, not 2 to 4")));
     let broken = history.broken_promises.iter().cloned();
-    answers
-        .chain(outside)
-        .chain(broken)
-        .chain(older_versions(history))
-        .collect()
+    answers.chain(outside).chain(broken).chain(older_versions(history)).collect()
 }
 
 /// After a deployment, no visitor gets an older version until the next rollback.
@@ -40,9 +25,8 @@ fn older_versions(history: &History) -> Findings {
         let version = crate::schedule::version_of_step(deployed.step);
         let from = outages::reaction_of_all(history, deployed.span.end);
         let mut rollbacks = of_kind(WorkKind::Rollback).map(|work| work.span.start);
-        let until = rollbacks
-            .find(|start| *start > deployed.span.start)
-            .unwrap_or(history.finished);
+        let until =
+            rollbacks.find(|start| *start > deployed.span.start).unwrap_or(history.finished);
         let older = history
             .versions
             .iter()
@@ -77,9 +61,7 @@ mod tests {
     fn visible_candidates_and_exceeded_limits_are_rejected() {
         assert!(accepts(check, |it| it.web_replicas.push((secs(9), 4))));
         assert!(!accepts(check, |it| it.web_replicas.push((secs(9), 5))));
-        assert!(!accepts(check, |it| it
-            .candidate_answers
-            .push((secs(9), 0))));
+        assert!(!accepts(check, |it| it.candidate_answers.push((secs(9), 0))));
     }
 
     #[test]

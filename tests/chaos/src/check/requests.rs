@@ -16,16 +16,9 @@ pub(super) fn check(history: &History) -> Findings {
         if *outcome == Outcome::Done {
             continue;
         }
-        let (is_write, is_routed) = (
-            matches!(kind, RequestKind::Write(_)),
-            kind == RequestKind::Routed,
-        );
-        let route = Route {
-            history,
-            node,
-            is_write,
-            is_routed,
-        };
+        let (is_write, is_routed) =
+            (matches!(kind, RequestKind::Write(_)), kind == RequestKind::Routed);
+        let route = Route { history, node, is_write, is_routed };
         let spans = excuses.entry((node, is_write, is_routed));
         let spans = spans.or_insert_with(|| route.excuses());
         if !spans.iter().any(|span| span.overlaps(request.span))

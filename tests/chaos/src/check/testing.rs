@@ -19,13 +19,7 @@ pub(crate) fn healthy() -> History {
         ..History::default()
     };
     history.schedule.nodes = 5;
-    let roles = [
-        Role::Web,
-        Role::Web,
-        Role::Worker,
-        Role::Database,
-        Role::Local,
-    ];
+    let roles = [Role::Web, Role::Web, Role::Worker, Role::Database, Role::Local];
     for (node, role) in roles.into_iter().enumerate() {
         start(&mut history, role, node, 0);
     }
@@ -120,12 +114,7 @@ pub(super) fn request(
     at: u64,
     outcome: Outcome,
 ) {
-    history.requests.push(Request {
-        node,
-        kind,
-        span: Span::new(secs(at), secs(at)),
-        outcome,
-    });
+    history.requests.push(Request { node, kind, span: Span::new(secs(at), secs(at)), outcome });
 }
 
 pub(super) fn start(history: &mut History, role: Role, node: usize, at: u64) {

@@ -141,9 +141,8 @@ impl Canvas {
 
     fn text(&mut self, x: f64, top: f64, text: &str) {
         let (y, text) = (top + ROW - 4.0, escape(text));
-        self.elements.push(format!(
-            "<text x=\"{x:.1}\" y=\"{y:.1}\" pointer-events=\"none\">{text}</text>"
-        ));
+        self.elements
+            .push(format!("<text x=\"{x:.1}\" y=\"{y:.1}\" pointer-events=\"none\">{text}</text>"));
     }
 
     /// Draws a vertical line through all rows.

@@ -41,11 +41,7 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    pub(super) const FIRST: Self = Self {
-        version: 1,
-        replicas: 3,
-        fault: None,
-    };
+    pub(super) const FIRST: Self = Self { version: 1, replicas: 3, fault: None };
 
     /// Deploys the stack, without waiting for its tasks.
     pub(super) fn submit(self, cluster: &Cluster, manager: usize) -> Result<()> {
@@ -106,10 +102,8 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
         );
         cluster.ctl_within(TIMEOUT, node, &run)?;
     }
-    let routes = format!(
-        "{} --route-constraint node.platform.os==linux",
-        cluster.authority.consent
-    );
+    let routes =
+        format!("{} --route-constraint node.platform.os==linux", cluster.authority.consent);
     cluster.retry(TIMEOUT, || cluster.ctl(0, &routes))?;
     let network = "network create -d overlay --opt encrypted first";
     cluster.ctl_within(TIMEOUT, 0, network)?;
@@ -171,10 +165,7 @@ pub(super) fn web_problem(cluster: &Cluster) -> Result<Option<String>> {
     let is_bad = !variables.iter().any(|variable| variable == "BAD=false");
     let version = if is_bad { "bad" } else { "good" };
     let has_problem = is_bad || !state.ends_with("completed");
-    Ok(
-        has_problem
-            .then(|| format!("the web service has a {version} spec and the status {status}")),
-    )
+    Ok(has_problem.then(|| format!("the web service has a {version} spec and the status {status}")))
 }
 
 /// Fails unless all tasks of the web service have a good version.

@@ -96,15 +96,9 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     }
     let (start, row) = (cluster.clock.now(), unique(node, turn));
     let (kind, response) = match turn % 3 {
-        0 => (
-            RequestKind::Write(row),
-            request(cluster, node, &format!("write {row}")),
-        ),
+        0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
         1 => (RequestKind::Page, request(cluster, node, "page")),
-        _ => (
-            RequestKind::Routed,
-            cluster.site.get(cluster.addresses[node], "/", &[]),
-        ),
+        _ => (RequestKind::Routed, cluster.site.get(cluster.addresses[node], "/", &[])),
     };
     let outcome = match response {
         Ok(response) if response.starts_with("Candidate") => {
@@ -112,13 +106,9 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
             Outcome::Done
         }
         Ok(response) => {
-            let version = response
-                .strip_prefix("Web ")
-                .and_then(|rest| rest.split(' ').next()?.parse().ok());
-            cluster
-                .history()
-                .versions
-                .extend(version.map(|version| (start, version)));
+            let version =
+                response.strip_prefix("Web ").and_then(|rest| rest.split(' ').next()?.parse().ok());
+            cluster.history().versions.extend(version.map(|version| (start, version)));
             Outcome::Done
         }
         Err(error) if !matches!(kind, RequestKind::Write(_)) => {
@@ -127,12 +117,7 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
         Err(error) => Outcome::Unknown(format!("{error:#}")),
     };
     let span = Span::new(start, cluster.clock.now());
-    cluster.history().requests.push(Request {
-        node,
-        kind,
-        span,
-        outcome,
-    });
+    cluster.history().requests.push(Request { node, kind, span, outcome });
 }
 
 /// Sends a request to the published port of a node, and returns the response.
@@ -182,13 +167,7 @@ fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
         },
     };
     let span = Span::new(start, cluster.clock.now());
-    cluster.history().operations.push(Operation {
-        client,
-        manager,
-        call,
-        span,
-        outcome,
-    });
+    cluster.history().operations.push(Operation { client, manager, call, span, outcome });
 }
 
 fn read(cluster: &Cluster, manager: usize, uses_docker: bool) -> Result<u64> {

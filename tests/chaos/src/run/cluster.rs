@@ -121,14 +121,8 @@ impl Cluster {
             lab: RwLock::new(lab),
             disk_obstacle,
             clock,
-            history: Mutex::new(History {
-                schedule: schedule.clone(),
-                ..History::default()
-            }),
-            roles: Mutex::new(Roles {
-                managers: (0..MANAGERS).collect(),
-                ..Roles::default()
-            }),
+            history: Mutex::new(History { schedule: schedule.clone(), ..History::default() }),
+            roles: Mutex::new(Roles { managers: (0..MANAGERS).collect(), ..Roles::default() }),
             is_aborted,
         })
     }
@@ -234,11 +228,7 @@ impl Cluster {
         let mut stream = UnixStream::connect(socket)?;
         let is_read = call.starts_with("GET");
         stream.set_read_timeout(Some(if is_read { READ_MAX } else { CALL_MAX }))?;
-        let body = if body.is_null() {
-            String::new()
-        } else {
-            body.to_string()
-        };
+        let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = format!(
             "{call} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\
              Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",

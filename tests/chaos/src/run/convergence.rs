@@ -72,10 +72,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         page.with_context(|| format!("the route through n{}", node + 1))?;
     }
     let issued = cluster.authority.issued();
-    ensure!(
-        issued == 1,
-        "the authority has issued {issued} certificates"
-    );
+    ensure!(issued == 1, "the authority has issued {issued} certificates");
     Ok(())
 }
 
@@ -123,15 +120,11 @@ fn check_containers(
         expected.push((node.index + 1, text(&task["ID"]).to_owned()));
     }
     let processes = cluster.witness.running().into_iter();
-    let mut found: Vec<(usize, String)> = processes
-        .map(|process| (process.container.node + 1, process.container.name))
-        .collect();
+    let mut found: Vec<(usize, String)> =
+        processes.map(|process| (process.container.node + 1, process.container.name)).collect();
     expected.sort();
     found.sort();
-    ensure!(
-        found == expected,
-        "the nodes run {found:?}, but should run {expected:?}"
-    );
+    ensure!(found == expected, "the nodes run {found:?}, but should run {expected:?}");
     Ok(())
 }
 

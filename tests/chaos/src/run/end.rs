@@ -107,10 +107,7 @@ pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
         let log = std::fs::read(cluster.dir.join(&name).join("swarmd.log"))?;
         for line in String::from_utf8_lossy(&log).lines() {
             let epoch = cluster.history().epoch;
-            cluster
-                .history()
-                .timeout_factors
-                .extend(timeout_factor(line, epoch));
+            cluster.history().timeout_factors.extend(timeout_factor(line, epoch));
             // No fault damages what was written, so the daemon must cope with all that it finds.
             if line.contains("panicked") || line.contains("is damaged") {
                 let crash = format!("{name}: {line}");

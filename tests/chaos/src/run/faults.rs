@@ -72,12 +72,7 @@ impl<'a> Injector<'a> {
             self.cluster.proceed()?;
             let now = self.cluster.clock.now();
             while let Some(step) = steps.next_if(|step| step.at <= now) {
-                if let Action::Fault {
-                    kind,
-                    target,
-                    lasts,
-                } = step.action
-                {
+                if let Action::Fault { kind, target, lasts } = step.action {
                     let random = Random::new(schedule.seed.wrapping_add(step.id as u64));
                     self.start(step.id, kind, target, lasts, random);
                 }
@@ -109,28 +104,15 @@ impl<'a> Injector<'a> {
         };
         if kind == FaultKind::LostDisk {
             kind = FaultKind::PowerLoss;
-            let lost = nodes
-                .first()
-                .and_then(|node| LostDisk::begin(cluster, step, *node));
+            let lost = nodes.first().and_then(|node| LostDisk::begin(cluster, step, *node));
             self.lost_disk = lost.or(self.lost_disk.take());
         }
         if kind == FaultKind::FullDisk {
             nodes.retain(|node| cluster.lab().node(*node).is_on());
         }
         let now = cluster.clock.now();
-        let fault = Fault {
-            step,
-            kind,
-            nodes,
-            span: Span::new(now, now + lasts),
-            container: None,
-        };
-        let mut active = ActiveFault {
-            fault,
-            random,
-            changed: now,
-            paused: Vec::new(),
-        };
+        let fault = Fault { step, kind, nodes, span: Span::new(now, now + lasts), container: None };
+        let mut active = ActiveFault { fault, random, changed: now, paused: Vec::new() };
         if let Err(error) = self.inject(&mut active, target) {
             skip(cluster, format!("{kind:?}: {error:#}"));
             if kind != FaultKind::PowerLoss {
@@ -246,11 +228,7 @@ impl<'a> Injector<'a> {
             }
             if !self.is_active(
                 node,
-                &[
-                    FaultKind::KillDaemon,
-                    FaultKind::StopDaemon,
-                    FaultKind::Upgrade,
-                ],
+                &[FaultKind::KillDaemon, FaultKind::StopDaemon, FaultKind::Upgrade],
             ) {
                 self.restore_daemon(node)?;
             }
@@ -280,10 +258,7 @@ impl<'a> Injector<'a> {
                 if UnixStream::connect(node.socket()).is_ok()
                     && let Some(launched) = self.starting.remove(&index)
                 {
-                    cluster
-                        .history()
-                        .daemon_starts
-                        .push((index, Span::new(launched, now)));
+                    cluster.history().daemon_starts.push((index, Span::new(launched, now)));
                 }
             }
             Daemon::Running(_) | Daemon::Stopped(_) => {}
@@ -362,10 +337,7 @@ impl ActiveFault {
              add chain {table} forward {{ type filter hook forward priority 0; }}"
         );
         for condition in matches {
-            write!(
-                script,
-                "; add rule {table} forward ether type != arp {condition} drop"
-            )?;
+            write!(script, "; add rule {table} forward ether type != arp {condition} drop")?;
         }
         cluster.hub.run("nft", &script).map(drop)
     }

@@ -27,11 +27,7 @@ impl LostDisk {
     /// `None` while the operator moves the volume.
     pub(super) fn begin(cluster: &Cluster, step: usize, node: usize) -> Option<Self> {
         let is_busy = std::mem::replace(&mut cluster.roles().is_volume_busy, true);
-        (!is_busy).then_some(Self {
-            step,
-            node,
-            removed: None,
-        })
+        (!is_busy).then_some(Self { step, node, removed: None })
     }
 
     /// Removes the volume, if this is its node. That has power again, but no daemon yet.
@@ -41,12 +37,7 @@ impl LostDisk {
         }
         let now = cluster.clock.now();
         self.removed = Some((now, now));
-        let volume = cluster
-            .lab()
-            .node(node)
-            .state_dir()
-            .join("volumes")
-            .join(VOLUME);
+        let volume = cluster.lab().node(node).state_dir().join("volumes").join(VOLUME);
         // A move can outlast the command of the operator.
         if volume.exists() && !volume.join("moving").exists() {
             let mut tar = Command::new("tar");
@@ -71,10 +62,7 @@ impl LostDisk {
         let archive = cluster.dir.join("lost.tar");
         let restore = || -> Result<()> {
             let tasks = cluster.ctl(cluster.manager()?, "service ps --no-trunc shop_db")?;
-            anyhow::ensure!(
-                tasks.contains("no longer has"),
-                "no task waits for the volume"
-            );
+            anyhow::ensure!(tasks.contains("no longer has"), "no task waits for the volume");
             cluster.ctl(
                 self.node,
                 &format!("volume import --replace {VOLUME} {}", archive.display()),

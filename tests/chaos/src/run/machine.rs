@@ -166,10 +166,7 @@ pub(super) fn install_next_release(cluster: &Cluster, nodes: &[usize], step: usi
         // Another thread could fork while a file is open for writing, which prevents its execution.
         let mut copy = Command::new("sh");
         copy.args(["-c", r#"cp "$0" "$1" && echo "$1" >>"$1""#]);
-        harness::run(
-            copy.arg(programs.swarmd.with_file_name(name))
-                .arg(dir.join(name)),
-        )?;
+        harness::run(copy.arg(programs.swarmd.with_file_name(name)).arg(dir.join(name)))?;
     }
     programs.swarmd = dir.join("swarmd");
     for node in nodes {

@@ -82,10 +82,8 @@ impl<'a> Operator<'a> {
             if cluster.clock.now() > schedule.length || cluster.proceed().is_err() {
                 return;
             }
-            let moves_volume = matches!(
-                kind,
-                WorkKind::MoveVolume | WorkKind::Drain | WorkKind::Remove
-            );
+            let moves_volume =
+                matches!(kind, WorkKind::MoveVolume | WorkKind::Drain | WorkKind::Remove);
             while moves_volume
                 && std::mem::replace(&mut cluster.roles().is_volume_busy, true)
                 && cluster.proceed().is_ok()
@@ -158,11 +156,7 @@ impl<'a> Operator<'a> {
     fn perform(&mut self, step: usize, kind: WorkKind, choice: usize) {
         let cluster = self.cluster;
         let (start, first) = (cluster.clock.now(), choice % cluster.addresses.len());
-        let survey = if is_local(kind) {
-            Ok((first, Vec::new()))
-        } else {
-            cluster.survey(first)
-        };
+        let survey = if is_local(kind) { Ok((first, Vec::new())) } else { cluster.survey(first) };
         self.has_begun = false;
         let (manager, node, result) = match survey {
             Ok((manager, nodes)) => {

@@ -60,11 +60,7 @@ impl Schedule {
     /// # Errors
     /// If a name is unknown.
     pub fn generate(seed: u64, nodes: usize, minutes: u64, faults: Option<&str>) -> Result<Self> {
-        let mut generator = Generator {
-            random: Random::new(seed),
-            nodes,
-            steps: Vec::new(),
-        };
+        let mut generator = Generator { random: Random::new(seed), nodes, steps: Vec::new() };
         generator.add_work(minutes);
         generator.add_faults(minutes, &parse_faults(faults)?);
         let mut steps = generator.steps;
@@ -133,11 +129,7 @@ impl Generator {
     }
 
     fn push_fault(&mut self, at: Duration, kind: FaultKind, target: Target, lasts: Duration) {
-        let action = Action::Fault {
-            kind,
-            target,
-            lasts,
-        };
+        let action = Action::Fault { kind, target, lasts };
         self.push(at, action);
     }
 
@@ -163,12 +155,7 @@ impl Generator {
             // Between two groups, so that the restore can end before the next one.
             for minute in (0..minutes).step_by(3) {
                 let at = Duration::from_secs(minute * 60 + 44);
-                self.push_fault(
-                    at,
-                    FaultKind::LostDisk,
-                    Target::Database,
-                    Duration::from_secs(3),
-                );
+                self.push_fault(at, FaultKind::LostDisk, Target::Database, Duration::from_secs(3));
             }
         }
         let mut kinds = kinds.to_vec();
@@ -185,11 +172,7 @@ impl Generator {
             // After the group, so that no other fault prevents the stop of the local container.
             for minute in (1..minutes).step_by(3) {
                 let at = Duration::from_secs(minute * 60 + 46);
-                self.add_fault(
-                    at,
-                    FaultKind::FullDisk,
-                    kinds.contains(&FaultKind::KillDaemon),
-                );
+                self.add_fault(at, FaultKind::FullDisk, kinds.contains(&FaultKind::KillDaemon));
             }
         }
         if kinds.contains(&FaultKind::PowerLoss) {

@@ -54,19 +54,9 @@ pub(super) fn http1(
 
 /// Fails also for the requests that HTTP/2 or its library cannot express.
 pub(super) async fn http2(port: u16, case: &Case<'_>, limit: Duration) -> Result<Message> {
-    let url = format!(
-        "http://{}{}",
-        case.get("host", "a.test"),
-        case.get("target", "/")
-    );
-    let mut request = http::Request::builder()
-        .method(&*case.get("method", "GET"))
-        .uri(url);
-    for (name, value) in case
-        .headers("header")
-        .iter()
-        .map(|line| message::split_header(line))
-    {
+    let url = format!("http://{}{}", case.get("host", "a.test"), case.get("target", "/"));
+    let mut request = http::Request::builder().method(&*case.get("method", "GET")).uri(url);
+    for (name, value) in case.headers("header").iter().map(|line| message::split_header(line)) {
         request = request.header(name, value);
     }
     let upload = case.get("upload", "none 0");
@@ -88,11 +78,7 @@ pub(super) async fn http2(port: u16, case: &Case<'_>, limit: Duration) -> Result
     let body = tokio::time::timeout(limit, body.collect()).await?;
     Ok(Message {
         first_line: format!("HTTP/2 {}", head.status.as_str()),
-        headers: head
-            .headers
-            .iter()
-            .map(|(name, value)| (name.to_string(), text(value)))
-            .collect(),
+        headers: head.headers.iter().map(|(name, value)| (name.to_string(), text(value))).collect(),
         body: body.ok().map(|body| body.to_bytes().to_vec()),
     })
 }

@@ -76,15 +76,12 @@ pub(super) fn with_peers(work: impl FnOnce(&Lab) -> Result<()> + Send) -> Result
             traefik.display()
         );
         let peers = Server::start(dir, "peers", &line)?;
-        let nginx = run(Command::new("sh")
-            .current_dir(dir)
-            .args(["-c", "usr/sbin/nginx -v 2>&1"]))?;
+        let nginx =
+            run(Command::new("sh").current_dir(dir).args(["-c", "usr/sbin/nginx -v 2>&1"]))?;
         let traefik = run(Command::new(traefik).arg("version"))?;
         let traefik = traefik.split_whitespace().nth(1).unwrap_or_default();
-        lab.versions = format!(
-            "{} and Traefik {traefik}",
-            nginx.trim().trim_start_matches("nginx version: ")
-        );
+        lab.versions =
+            format!("{} and Traefik {traefik}", nginx.trim().trim_start_matches("nginx version: "));
         for peer in [Proxy::Nginx, Proxy::Traefik] {
             lab.wait_for(peer).with_context(|| peers.output())?;
         }
@@ -96,11 +93,8 @@ fn inside(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()>
     let program = Programs::find()?.swarmd.with_file_name("swarm-proxy");
     let dir = tempfile::tempdir()?;
     Namespace::new()?.inside(|| {
-        let mut lab = Lab {
-            runtime: Runtime::new()?,
-            script: Arc::default(),
-            versions: String::new(),
-        };
+        let mut lab =
+            Lab { runtime: Runtime::new()?, script: Arc::default(), versions: String::new() };
         let listener = TcpListener::bind(("127.0.0.1", SERVER_PORT))?;
         let script = Arc::clone(&lab.script);
         std::thread::spawn(move || {
@@ -117,9 +111,7 @@ fn inside(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()>
         lab.runtime.spawn(service.run(CancellationToken::new()));
         // On a busy machine, the process can start later.
         drop(lab.runtime.block_on(proxy.set_table(Some(table()))));
-        let result = lab
-            .wait_for(Proxy::Ours)
-            .and_then(|()| work(&mut lab, dir.path()));
+        let result = lab.wait_for(Proxy::Ours).and_then(|()| work(&mut lab, dir.path()));
         // Without routes, the process ends.
         drop(lab.runtime.block_on(proxy.set_table(None)));
         result
@@ -128,11 +120,7 @@ fn inside(work: impl FnOnce(&mut Lab, &Path) -> Result<()> + Send) -> Result<()>
 
 fn table() -> Table {
     let service = RoutedService {
-        routes: vec![Route {
-            host: "a.test".into(),
-            port: SERVER_PORT.into(),
-            ..Route::default()
-        }],
+        routes: vec![Route { host: "a.test".into(), port: SERVER_PORT.into(), ..Route::default() }],
         tasks: vec![Backend {
             address: std::net::Ipv4Addr::LOCALHOST.into(),
             ..Backend::default()
@@ -169,9 +157,7 @@ fn serve(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Result<()> {
 impl Lab {
     fn wait_for(&self, proxy: Proxy) -> Result<()> {
         let plain = Case { shapes: vec![] };
-        eventually("a proxy", || {
-            Ok(self.exchange(proxy, &plain)?["status"] == "200")
-        })
+        eventually("a proxy", || Ok(self.exchange(proxy, &plain)?["status"] == "200"))
     }
 
     /// The facts of a case with one proxy.
@@ -183,28 +169,16 @@ impl Lab {
             head.extend(["HTTP/1.1 ", interim, " Interim\r\nLink: </a.css>\r\n\r\n"]);
         }
         head.extend(["HTTP/1.1 ", &status, "\r\nConnection: close\r\n", &framing]);
-        head.extend(
-            case.headers("response")
-                .into_iter()
-                .map(|line| line + "\r\n"),
-        );
+        head.extend(case.headers("response").into_iter().map(|line| line + "\r\n"));
         let script = || self.script.lock().unwrap_or_else(PoisonError::into_inner);
-        *script() = Script {
-            head: head + "\r\n",
-            body,
-            status: status[..3].to_owned(),
-            request: None,
-        };
+        *script() =
+            Script { head: head + "\r\n", body, status: status[..3].to_owned(), request: None };
 
         // nginx waits for the end of some interim responses. A peer that is too slow only makes the case useless.
         let limit = Duration::from_millis(if proxy == Proxy::Ours { 20_000 } else { 500 });
         let mut interim = vec![];
         let response = if case.get("version", "") == "2" {
-            let port = if proxy == Proxy::Nginx {
-                181
-            } else {
-                proxy as u16
-            };
+            let port = if proxy == Proxy::Nginx { 181 } else { proxy as u16 };
             self.runtime.block_on(client::http2(port, case, limit)).ok()
         } else {
             client::http1(proxy as u16, case, limit, &mut interim).ok()
@@ -217,19 +191,13 @@ impl Lab {
         facts.insert("status".to_owned(), response.word(1).to_owned());
         if let Some(request) = script().request.take() {
             // `100 Continue` is optional unless the client waits for it.
-            let asks = case
-                .headers("header")
-                .iter()
-                .any(|line| line.starts_with("Expect"))
+            let asks = case.headers("header").iter().any(|line| line.starts_with("Expect"))
                 && case.get("version", "") != "1.0";
             interim.retain(|status| status != "100" || asks && request.body != Some(vec![]));
             interim.dedup();
             facts.insert("interim".to_owned(), interim.join(" "));
             facts.insert("request".to_owned(), message::short(&request.first_line));
-            facts.insert(
-                "request.host".to_owned(),
-                request.header("host").unwrap_or_default(),
-            );
+            facts.insert("request.host".to_owned(), request.header("host").unwrap_or_default());
             request.describe("request", &case.headers("header"), &mut facts);
             response.describe("response", &case.headers("response"), &mut facts);
         }

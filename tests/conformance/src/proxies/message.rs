@@ -26,18 +26,10 @@ pub(super) fn framed(shape: &str) -> (String, Vec<u8>) {
     let bytes = content(length);
     let chunked = |extension: &str, end: &str| {
         let chunk = |part: &[u8]| {
-            [
-                format!("{:x}{extension}\r\n", part.len()).as_bytes(),
-                part,
-                b"\r\n",
-            ]
-            .concat()
+            [format!("{:x}{extension}\r\n", part.len()).as_bytes(), part, b"\r\n"].concat()
         };
         let chunks = bytes.chunks(5000).flat_map(chunk).chain(end.bytes());
-        (
-            "Transfer-Encoding: chunked\r\n".to_owned(),
-            chunks.collect(),
-        )
+        ("Transfer-Encoding: chunked\r\n".to_owned(), chunks.collect())
     };
     match framing {
         "length" => (format!("Content-Length: {length}\r\n"), bytes),
@@ -53,26 +45,18 @@ pub(super) fn framed(shape: &str) -> (String, Vec<u8>) {
 fn line(input: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = vec![];
     input.read_until(b'\n', &mut bytes)?;
-    let text = bytes
-        .strip_suffix(b"\r\n")
-        .ok_or(io::ErrorKind::UnexpectedEof)?;
+    let text = bytes.strip_suffix(b"\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
 pub(super) fn split_header(line: &str) -> (String, String) {
     let (name, value) = line.split_once(':').unwrap_or((line, ""));
-    (
-        name.to_lowercase(),
-        value.trim_matches([' ', '\t']).to_owned(),
-    )
+    (name.to_lowercase(), value.trim_matches([' ', '\t']).to_owned())
 }
 
 impl Message {
     pub(super) fn read_head(input: &mut impl BufRead) -> io::Result<Self> {
-        let mut message = Self {
-            first_line: line(input)?,
-            ..Self::default()
-        };
+        let mut message = Self { first_line: line(input)?, ..Self::default() };
         loop {
             match line(input)?.as_str() {
                 "" => return Ok(message),

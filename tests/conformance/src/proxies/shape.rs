@@ -28,21 +28,13 @@ pub(super) struct Case<'a> {
 pub(super) fn read() -> Result<Vec<Shape>> {
     let mut shapes: Vec<Shape> = vec![];
     let text = files::read("proxies/shapes.txt")?;
-    for line in text
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-    {
+    for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(reason) = line.strip_prefix("  why ") {
             shapes.last_mut().context("a reason has no shape")?.reason = Some(reason.to_owned());
         } else {
-            let (part, value) = line
-                .split_once(' ')
-                .with_context(|| format!("{line:?} has no value"))?;
-            shapes.push(Shape {
-                part: part.to_owned(),
-                value: value.to_owned(),
-                reason: None,
-            });
+            let (part, value) =
+                line.split_once(' ').with_context(|| format!("{line:?} has no value"))?;
+            shapes.push(Shape { part: part.to_owned(), value: value.to_owned(), reason: None });
         }
     }
     Ok(shapes)
@@ -50,19 +42,11 @@ pub(super) fn read() -> Result<Vec<Shape>> {
 
 /// Each shape, in HTTP/1.1 and in HTTP/2.
 pub(super) fn each_alone(shapes: &[Shape]) -> Vec<Case<'_>> {
-    let http2 = shapes
-        .iter()
-        .find(|shape| shape.part == "version" && shape.value == "2");
-    let mut cases: Vec<Case<'_>> = shapes
-        .iter()
-        .map(|shape| Case {
-            shapes: vec![shape],
-        })
-        .collect();
+    let http2 = shapes.iter().find(|shape| shape.part == "version" && shape.value == "2");
+    let mut cases: Vec<Case<'_>> =
+        shapes.iter().map(|shape| Case { shapes: vec![shape] }).collect();
     for shape in shapes.iter().filter(|shape| shape.part != "version") {
-        cases.push(Case {
-            shapes: http2.into_iter().chain([shape]).collect(),
-        });
+        cases.push(Case { shapes: http2.into_iter().chain([shape]).collect() });
     }
     cases
 }
@@ -86,17 +70,13 @@ impl<'a> Case<'a> {
     /// The reverse of its text.
     pub(super) fn named(all: &'a [Shape], name: &str) -> Result<Self> {
         let find = |line: &str| {
-            let found = all
-                .iter()
-                .find(|shape| line.split_once(' ') == Some((&shape.part, &shape.value)));
+            let found =
+                all.iter().find(|shape| line.split_once(' ') == Some((&shape.part, &shape.value)));
             found.with_context(|| {
                 format!("{line:?} is no shape: run `cargo xtask record --proxies`")
             })
         };
-        let shapes = name
-            .split_terminator(SEPARATOR)
-            .map(find)
-            .collect::<Result<_>>()?;
+        let shapes = name.split_terminator(SEPARATOR).map(find).collect::<Result<_>>()?;
         Ok(Self { shapes })
     }
 
@@ -122,18 +102,13 @@ impl<'a> Case<'a> {
 }
 
 fn expanded(value: &str) -> String {
-    value
-        .replace("${long}", &"x".repeat(3000))
-        .replace("\\t", "\t")
+    value.replace("${long}", &"x".repeat(3000)).replace("\\t", "\t")
 }
 
 impl fmt::Display for Case<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<String> = self
-            .shapes
-            .iter()
-            .map(|shape| format!("{} {}", shape.part, shape.value))
-            .collect();
+        let lines: Vec<String> =
+            self.shapes.iter().map(|shape| format!("{} {}", shape.part, shape.value)).collect();
         formatter.write_str(&lines.join(SEPARATOR))
     }
 }

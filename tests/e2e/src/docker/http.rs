@@ -69,10 +69,7 @@ pub fn exchange(node: &Node, request: &[u8]) -> Result<Vec<u8>> {
     let mut stream = connect(node)?;
     let mut response = vec![];
     // The daemon may answer and close before it has read everything.
-    let results = [
-        stream.write_all(request),
-        stream.read_to_end(&mut response).map(drop),
-    ];
+    let results = [stream.write_all(request), stream.read_to_end(&mut response).map(drop)];
     let closed = [io::ErrorKind::BrokenPipe, io::ErrorKind::ConnectionReset];
     for result in results {
         result.or_else(|error| closed.contains(&error.kind()).then_some(()).ok_or(error))?;

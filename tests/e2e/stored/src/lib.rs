@@ -16,9 +16,8 @@ use tempfile::TempDir;
 pub fn archives() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the directory exists");
     let paths = entries.map(|entry| entry.expect("the directory is readable").path());
-    let mut archives: Vec<_> = paths
-        .filter(|path| path.extension().is_some_and(|it| it == "xz"))
-        .collect();
+    let mut archives: Vec<_> =
+        paths.filter(|path| path.extension().is_some_and(|it| it == "xz")).collect();
     archives.sort();
     archives
 }
@@ -85,9 +84,7 @@ pub fn lost_fields(old: &Value, new: &Value, ignored: &[&str]) -> Vec<String> {
 fn collect_lost(lost: &mut Vec<String>, path: &str, old: &Value, new: &Value, ignored: &[&str]) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
-            let compared = old
-                .iter()
-                .filter(|(key, _)| !ignored.contains(&key.as_str()));
+            let compared = old.iter().filter(|(key, _)| !ignored.contains(&key.as_str()));
             for (key, old) in compared {
                 match new.get(key) {
                     Some(new) => collect_lost(lost, &format!("{path}.{key}"), old, new, ignored),

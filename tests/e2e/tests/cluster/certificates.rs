@@ -38,9 +38,7 @@ fn roots(node: &Node) -> Result<Vec<String>> {
 /// PIDs of a service's init processes by node. They only change after a restart.
 fn pids(lab: &Lab, count: usize) -> Vec<(String, Vec<u32>)> {
     let nodes = lab.nodes()[..count].iter();
-    nodes
-        .map(|node| (node.name().to_owned(), node.container_pids().unwrap()))
-        .collect()
+    nodes.map(|node| (node.name().to_owned(), node.container_pids().unwrap())).collect()
 }
 
 fn secret(node: &Node, verb: &str, text: &str) {
@@ -76,9 +74,7 @@ mod slow {
         demo.lab.node_mut(4).power_off();
         until("the managers to notice", || {
             let states =
-                demo.lab
-                    .node(0)
-                    .ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
+                demo.lab.node(0).ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
             ensure!(states.lines().any(|line| line == "n5 Down"), "{states}");
             Ok(())
         });
@@ -95,29 +91,14 @@ mod slow {
             demo.lab.node(round).ctl(&detach).unwrap();
             demo.lab
                 .node(0)
-                .ctl(&[
-                    "service",
-                    "update",
-                    "-d",
-                    "--image",
-                    &format!("web:{}", 3 - round),
-                    "roll",
-                ])
+                .ctl(&["service", "update", "-d", "--image", &format!("web:{}", 3 - round), "roll"])
                 .unwrap();
             secret(demo.lab.node(0), "update", &format!("version {round}"));
-            let root = demo
-                .lab
-                .node(0)
-                .ctl(&["swarm", "ca", "--skip-unreachable", "-q"])
-                .unwrap();
+            let root = demo.lab.node(0).ctl(&["swarm", "ca", "--skip-unreachable", "-q"]).unwrap();
             until("one root CA on all ready nodes", || {
                 for index in 0..4 {
                     let roots = roots(demo.lab.node(index))?;
-                    ensure!(
-                        roots == [root.trim()],
-                        "node {index} has {} roots",
-                        roots.len()
-                    );
+                    ensure!(roots == [root.trim()], "node {index} has {} roots", roots.len());
                 }
                 Ok(())
             });
@@ -152,18 +133,11 @@ mod slow {
             "no task was replaced"
         );
         // Joining works with the new token. The old token contains the digest of a removed root.
-        let token = demo
-            .lab
-            .node(0)
-            .ctl(&["join-token", "-q", "worker"])
-            .unwrap();
+        let token = demo.lab.node(0).ctl(&["join-token", "-q", "worker"]).unwrap();
         let index = demo.lab.add_node().unwrap();
         demo.lab.node(index).start_daemon().unwrap();
         let remote = format!("{}:2377", demo.lab.node(0).address());
-        demo.lab
-            .node(index)
-            .ctl(&["join", "--token", token.trim(), &remote])
-            .unwrap();
+        demo.lab.node(index).ctl(&["join", "--token", token.trim(), &remote]).unwrap();
         demo.wait_nodes_ready(NODES + 1).unwrap();
     }
 }
@@ -181,13 +155,8 @@ fn certificate_renewal_interrupts_no_write() {
     demo.wait_nodes_ready(NODES).unwrap();
     // A root rotation renews all certificates, with the new short validity.
     let life = format!("{life_s}s");
-    demo.lab
-        .node(0)
-        .ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &life])
-        .unwrap();
-    demo.lab
-        .node(0)
-        .run("service create -d --name web --replicas 0 --no-resolve-image web:1");
+    demo.lab.node(0).ctl(&["swarm", "ca", "--rotate", "-q", "--cert-expiry", &life]).unwrap();
+    demo.lab.node(0).run("service create -d --name web --replicas 0 --no-resolve-image web:1");
 
     let lab = &*demo.lab;
     let stop = AtomicBool::new(false);
@@ -198,21 +167,14 @@ fn certificate_renewal_interrupts_no_write() {
             std::time::Instant::now() + Duration::from_secs(life_s * (renewals + 5) + 60);
         let mut reported = 0;
         // The first certificate of each node is not a renewal.
-        while seen
-            .iter()
-            .any(|of_node| (of_node.len() as u64) < renewals + 1)
-        {
+        while seen.iter().any(|of_node| (of_node.len() as u64) < renewals + 1) {
             if stop.load(Ordering::Relaxed) || std::time::Instant::now() > deadline {
                 break;
             }
             for (node, of_node) in lab.nodes().iter().zip(&mut seen) {
                 let path = node.dir().join("state/certificates/swarm-node.crt");
                 // The file may be replaced at this moment.
-                of_node.extend(
-                    fs::read_to_string(path)
-                        .ok()
-                        .filter(|it| it.contains("END")),
-                );
+                of_node.extend(fs::read_to_string(path).ok().filter(|it| it.contains("END")));
             }
             let least = seen.iter().map(BTreeSet::len).min().unwrap_or(0);
             if least > reported {
@@ -226,10 +188,7 @@ fn certificate_renewal_interrupts_no_write() {
     });
     let counts: Vec<_> = seen.iter().map(|of_node| of_node.len() - 1).collect();
     println!("validity {life_s} s: {writes} writes, renewals per node {counts:?}");
-    assert!(
-        counts.iter().all(|count| *count as u64 >= renewals),
-        "{counts:?}"
-    );
+    assert!(counts.iter().all(|count| *count as u64 >= renewals), "{counts:?}");
     demo.wait_nodes_ready(NODES).unwrap();
 }
 

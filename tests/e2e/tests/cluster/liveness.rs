@@ -48,11 +48,7 @@ fn wait_for_gossip(node: &Node, up: usize, lost: usize) {
     wait_for(&wanted, || {
         let gossip_log = gossip_log(node);
         let is_logged = gossip_log.last().is_some_and(|line| line.contains(&wanted));
-        Ok(if is_logged {
-            Ok(())
-        } else {
-            Err(gossip_log.join("\n"))
-        })
+        Ok(if is_logged { Ok(()) } else { Err(gossip_log.join("\n")) })
     })
     .unwrap();
 }
@@ -60,9 +56,7 @@ fn wait_for_gossip(node: &Node, up: usize, lost: usize) {
 /// All gossip messages in the node's log.
 fn gossip_log(node: &Node) -> Vec<String> {
     let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
-    let lines = log
-        .lines()
-        .filter(|line| line.contains("gossip membership changed"));
+    let lines = log.lines().filter(|line| line.contains("gossip membership changed"));
     // Remove colors.
     lines
         .map(|line| line.replace("\u{1b}[3m", "").replace("\u{1b}[0m", ""))
@@ -127,9 +121,7 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     wait_answers(client, web, &all);
 
     // Disconnect the last node without notice.
-    lab.node(0)
-        .ctl(&["update", "--replace-after", "10s"])
-        .unwrap();
+    lab.node(0).ctl(&["update", "--replace-after", "10s"]).unwrap();
     let lost = lab.node(NODES - 1);
     let cut = Instant::now();
     lost.plug(false).unwrap();
@@ -149,18 +141,11 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     lost.plug(false).unwrap();
     wait_for("the managers to mark the node as down", || {
         let status = status(&lab, lost.name());
-        Ok(if status.starts_with("down") {
-            Ok(())
-        } else {
-            Err(status)
-        })
+        Ok(if status.starts_with("down") { Ok(()) } else { Err(status) })
     })
     .unwrap();
     let reason = status(&lab, lost.name());
-    assert!(
-        reason.contains("peers"),
-        "reported before the heartbeats expired: {reason}"
-    );
+    assert!(reason.contains("peers"), "reported before the heartbeats expired: {reason}");
 
     lost.plug(true).unwrap();
     let back = Probe::of_service(&lab, 0, "web", NODES).unwrap();
@@ -231,10 +216,7 @@ fn node_without_gossip_keeps_its_tasks() {
     // The service has no other task, so this one stays in load balancing.
     let only = client.addresses_of("only").unwrap();
     responses(client, SocketAddr::new(only[0], WEB_PORT)).unwrap();
-    assert!(
-        status(&lab, "n4").starts_with("ready"),
-        "it responds to managers"
-    );
+    assert!(status(&lab, "n4").starts_with("ready"), "it responds to managers");
 
     drop_gossip(lab.node(NODES - 1), false);
     let took = wait_answers(client, web, &all);

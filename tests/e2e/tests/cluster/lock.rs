@@ -24,10 +24,7 @@ fn unlock(node: &Node, key: &str) -> (bool, String) {
     drop(input);
     let output = child.wait_with_output().unwrap();
     let text = [output.stdout, output.stderr].concat();
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&text).into_owned(),
-    )
+    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
 }
 
 fn unlock_key(node: &Node) -> String {
@@ -36,14 +33,7 @@ fn unlock_key(node: &Node) -> String {
 }
 
 fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
-    wait_for(what, || {
-        Ok(if is_so() {
-            Ok(())
-        } else {
-            Err("not yet".to_owned())
-        })
-    })
-    .unwrap();
+    wait_for(what, || Ok(if is_so() { Ok(()) } else { Err("not yet".to_owned()) })).unwrap();
 }
 
 fn key_file(node: &Node) -> String {
@@ -112,9 +102,8 @@ fn scan(lab: &Lab, secrets: &[String]) {
         for path in found {
             let bytes = std::fs::read(&path).unwrap();
             for secret in secrets {
-                let is_there = bytes
-                    .windows(secret.len())
-                    .any(|window| window == secret.as_bytes());
+                let is_there =
+                    bytes.windows(secret.len()).any(|window| window == secret.as_bytes());
                 assert!(!is_there, "{} holds {secret:?}", path.display());
             }
             if is_sealed_or_known(&path) {
@@ -122,10 +111,8 @@ fn scan(lab: &Lab, secrets: &[String]) {
             }
             // All parts except padding must look random.
             for piece in bytes.chunks(1024).filter(|piece| piece.len() == 1024) {
-                let text = piece
-                    .iter()
-                    .filter(|byte| byte.is_ascii_graphic() || **byte == b' ')
-                    .count();
+                let text =
+                    piece.iter().filter(|byte| byte.is_ascii_graphic() || **byte == b' ').count();
                 let is_text = text > 900 && entropy(piece) < 6.2;
                 assert!(!is_text, "{} holds text", path.display());
             }
@@ -161,9 +148,7 @@ fn run_service(lab: &Lab) {
     ];
     lab.node(0).ctl(&create).unwrap();
     for node in lab.nodes() {
-        wait("the service runs", || {
-            node.pids_of("web").is_ok_and(|pids| pids.len() == 1)
-        });
+        wait("the service runs", || node.pids_of("web").is_ok_and(|pids| pids.len() == 1));
     }
 }
 
@@ -181,23 +166,17 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
 
     let shown = first.ctl(&["swarm", "update", "--autolock=true"]).unwrap();
     let key = unlock_key(first);
-    assert!(
-        key.starts_with("SWMKEY-1-") && shown.contains(&key),
-        "{shown}"
-    );
+    assert!(key.starts_with("SWMKEY-1-") && shown.contains(&key), "{shown}");
     let is_locked = |node: &Node| key_file(node).contains("ENCRYPTED PRIVATE KEY");
     for index in 0..3 {
         let node = lab.node(index);
-        wait(
-            "the key file is locked, its private key and data key replaced",
-            || {
-                let file = key_file(node);
-                is_locked(node)
-                    && !file.contains("renew-key")
-                    && !file.contains("raft-dek-pending")
-                    && file.contains("raft-dek-epoch: 1")
-            },
-        );
+        wait("the key file is locked, its private key and data key replaced", || {
+            let file = key_file(node);
+            is_locked(node)
+                && !file.contains("renew-key")
+                && !file.contains("raft-dek-pending")
+                && file.contains("raft-dek-epoch: 1")
+        });
     }
     assert!(!is_locked(lab.node(3)), "a worker is not locked");
 
@@ -206,18 +185,10 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     let running = second.pids_of("web").unwrap();
     second.stop_daemon(15).unwrap();
     second.start_daemon().unwrap();
-    assert_eq!(
-        second.pids_of("web").unwrap(),
-        running,
-        "containers keep running"
-    );
+    assert_eq!(second.pids_of("web").unwrap(), running, "containers keep running");
     let info = second.ctl(&["info"]).unwrap();
     assert!(info.contains("Swarm: locked"), "{info}");
-    for locked in [
-        &["node", "ls"][..],
-        &["service", "ls"],
-        &["swarm", "unlock-key"],
-    ] {
+    for locked in [&["node", "ls"][..], &["service", "ls"], &["swarm", "unlock-key"]] {
         let refused = second.ctl(locked).unwrap_err().to_string();
         assert!(refused.contains("swarm unlock"), "{locked:?}: {refused}");
     }
@@ -233,13 +204,9 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     assert!(!done && text.contains("invalid key"), "{text}");
     let (done, text) = unlock(second, &key);
     assert!(done, "{text}");
-    wait("the unlocked manager responds", || {
-        second.ctl(&["node", "ls"]).is_ok()
-    });
+    wait("the unlocked manager responds", || second.ctl(&["node", "ls"]).is_ok());
     for index in 0..3 {
-        wait("the rotated key is used", || {
-            key_file(lab.node(index)).contains("kek-version: 2")
-        });
+        wait("the rotated key is used", || key_file(lab.node(index)).contains("kek-version: 2"));
     }
     second.stop_daemon(9).unwrap();
     second.start_daemon().unwrap();
@@ -247,9 +214,7 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     assert!(!done, "the previous key still works: {text}");
     let (done, text) = unlock(second, &rotated);
     assert!(done, "{text}");
-    wait("the unlocked manager responds", || {
-        second.ctl(&["node", "ls"]).is_ok()
-    });
+    wait("the unlocked manager responds", || second.ctl(&["node", "ls"]).is_ok());
 
     let tokens = ["worker", "manager"].map(|role| {
         let token = first.ctl(&["join-token", "-q", role]).unwrap();
@@ -264,30 +229,18 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
         let nodes = first.ctl(&["node", "ls"]).unwrap_or_default();
         nodes.matches("Ready").count() == 4
     });
-    assert_eq!(
-        worker.pids_of("web").unwrap(),
-        before,
-        "the task was replaced"
-    );
+    assert_eq!(worker.pids_of("web").unwrap(), before, "the task was replaced");
 
     let mut secrets = vec![key, rotated];
     secrets.extend(["plainname", "plainvalue", "plainlabel", "plainpart"].map(str::to_owned));
     secrets.extend(tokens);
-    secrets.extend(
-        lab.nodes()
-            .iter()
-            .map(|node| format!("\"{}\"", node.name())),
-    );
+    secrets.extend(lab.nodes().iter().map(|node| format!("\"{}\"", node.name())));
     scan(&lab, &secrets);
     for node in lab.nodes() {
         let log = node.log_tail(usize::MAX);
         assert!(log.len() > 100);
         for secret in secrets.iter().filter(|it| it.starts_with("SWM")) {
-            assert!(
-                !log.contains(secret.as_str()),
-                "{} logged a secret",
-                node.name()
-            );
+            assert!(!log.contains(secret.as_str()), "{} logged a secret", node.name());
         }
         assert!(!log.contains("PRIVATE KEY"), "{} logged a key", node.name());
     }
@@ -297,9 +250,7 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     wait("the key file is no longer locked", || !is_locked(second));
     second.stop_daemon(15).unwrap();
     second.start_daemon().unwrap();
-    wait("the manager responds", || {
-        second.ctl(&["node", "ls"]).is_ok()
-    });
+    wait("the manager responds", || second.ctl(&["node", "ls"]).is_ok());
 }
 
 #[test]
@@ -322,14 +273,8 @@ fn daemon_drops_unneeded_privileges() {
     assert_eq!(permitted & sys_admin, sys_admin & bounding, "{status}");
     assert_eq!(field("Umask:"), "0077");
     let limits = read("limits");
-    let core = limits
-        .lines()
-        .find(|line| line.starts_with("Max core file size"));
-    assert_eq!(
-        core.unwrap().split_whitespace().nth(4),
-        Some("0"),
-        "{limits}"
-    );
+    let core = limits.lines().find(|line| line.starts_with("Max core file size"));
+    assert_eq!(core.unwrap().split_whitespace().nth(4), Some("0"), "{limits}");
 }
 
 /// PID of the node's init process on the host: the child of the process that the lab started.

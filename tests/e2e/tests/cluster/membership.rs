@@ -115,10 +115,7 @@ impl Info {
     /// Addresses of the managers that it knows. On managers, these are the voters.
     fn managers(&self) -> BTreeSet<&str> {
         let managers = self.0["RemoteManagers"].as_array().unwrap();
-        managers
-            .iter()
-            .filter_map(|it| it["Addr"].as_str())
-            .collect()
+        managers.iter().filter_map(|it| it["Addr"].as_str()).collect()
     }
 }
 
@@ -212,10 +209,7 @@ impl Sequence<'_> {
     fn remove(&mut self, manager: usize, id: &str) -> Result<String, String> {
         let list = ["node", "ls", "--format", "{{.Status}} {{.ID}}"];
         let list = self.lab.node(manager).ctl(&list).unwrap_or_default();
-        let down: Vec<&str> = list
-            .lines()
-            .filter_map(|it| it.strip_prefix("Down "))
-            .collect();
+        let down: Vec<&str> = list.lines().filter_map(|it| it.strip_prefix("Down ")).collect();
         let remove = match down.len() {
             0 => format!("node rm --force {id}"),
             count => format!("node rm {}", down[self.random.below(count)]),
@@ -230,10 +224,8 @@ impl Sequence<'_> {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let what = format!("`{text}` on n{} to end", machine + 1);
-        wait_for(&what, || {
-            Ok(child.try_wait()?.ok_or_else(|| "it still runs".to_owned()))
-        })
-        .unwrap();
+        wait_for(&what, || Ok(child.try_wait()?.ok_or_else(|| "it still runs".to_owned())))
+            .unwrap();
         let output = child.wait_with_output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         let result = match output.status.success() {
@@ -241,11 +233,7 @@ impl Sequence<'_> {
             false => &errors,
         };
         assert!(!result.is_empty(), "`{text}` failed without a reason");
-        self.report(&format!(
-            "n{}: {text}: {result} ({:?})",
-            machine + 1,
-            start.elapsed()
-        ));
+        self.report(&format!("n{}: {text}: {result} ({:?})", machine + 1, start.elapsed()));
         let verb = words(text).into_iter().find(|it| *it != "node");
         let result = format!("{}: {result}", verb.unwrap_or_default());
         *self.results.entry(result).or_default() += 1;
@@ -260,10 +248,7 @@ impl Sequence<'_> {
     }
 
     fn info(&self, machine: usize) -> Result<Info> {
-        let info = self
-            .lab
-            .node(machine)
-            .ctl_json(&["info", "--format", "{{json .Swarm}}"])?;
+        let info = self.lab.node(machine).ctl_json(&["info", "--format", "{{json .Swarm}}"])?;
         Ok(Info(info))
     }
 
@@ -280,11 +265,7 @@ impl Sequence<'_> {
         if let Some(id) = self.ids[machine].take() {
             let (_, objects) = self.leader();
             let is_declared = objects.iter().any(|it| it.id() == id);
-            assert!(
-                !is_declared,
-                "n{} has left, but no one asked it to",
-                machine + 1
-            );
+            assert!(!is_declared, "n{} has left, but no one asked it to", machine + 1);
         }
         None
     }
@@ -315,10 +296,7 @@ impl Sequence<'_> {
             for manager in &managers {
                 let objects = self.objects(*manager)?;
                 let name = self.lab.node(*manager).name();
-                if objects
-                    .iter()
-                    .any(|it| it.is_leader() && it.hostname() == name)
-                {
+                if objects.iter().any(|it| it.is_leader() && it.hostname() == name) {
                     // A new leader has applied all previous changes once it accepts one.
                     let label = format!("time={}", self.start.elapsed().as_millis());
                     let update = ["node", "update", "--label-add", &label, "self"];
@@ -346,16 +324,11 @@ impl Sequence<'_> {
     fn is_expendable(&self, machine: usize) -> bool {
         let (managers, objects) = self.leader();
         let others = managers.iter().filter(|it| **it != machine);
-        let others: BTreeSet<String> = others
-            .filter_map(|it| Some(self.info(*it).ok()?.node_id().to_owned()))
-            .collect();
-        let members = objects
-            .iter()
-            .filter(|it| it.is_manager() || it.member().is_some());
+        let others: BTreeSet<String> =
+            others.filter_map(|it| Some(self.info(*it).ok()?.node_id().to_owned())).collect();
+        let members = objects.iter().filter(|it| it.is_manager() || it.member().is_some());
         let (alive, dead): (Vec<&Object>, _) = members.partition(|it| others.contains(it.id()));
-        let remaining = alive
-            .iter()
-            .filter(|it| it.is_manager() && it.is_reachable());
+        let remaining = alive.iter().filter(|it| it.is_manager() && it.is_reachable());
         remaining.count() > dead.len()
     }
 
@@ -378,11 +351,7 @@ impl Sequence<'_> {
             }
             let is_used = |it: &Object| self.ids.iter().flatten().any(|id| id == it.id());
             let is_old = |it: &&Object| !is_used(it) && !it.hostname().starts_with("raft-member");
-            let old: Vec<String> = objects
-                .iter()
-                .filter(is_old)
-                .map(|it| it.id().into())
-                .collect();
+            let old: Vec<String> = objects.iter().filter(is_old).map(|it| it.id().into()).collect();
             for id in old {
                 drop(self.command(managers[0], &format!("node demote {id}")));
                 drop(self.command(managers[0], &format!("node rm --force {id}")));
@@ -433,11 +402,7 @@ impl Sequence<'_> {
         let list = ["service", "ls", "--format", "{{.Replicas}}"];
         let run = wait_for("all tasks to run", || {
             let list = self.lab.node(managers[0]).ctl(&list)?;
-            Ok(if words(&list) == running {
-                Ok(())
-            } else {
-                Err(list)
-            })
+            Ok(if words(&list) == running { Ok(()) } else { Err(list) })
         });
         run.unwrap();
     }

@@ -27,8 +27,7 @@ fn refused(node: &Node, line: &str) -> String {
 /// Runs a global service with a container on every node.
 fn run_web(lab: &Lab, node: usize) {
     lab.load_example("1").unwrap();
-    lab.node(node)
-        .run("service create --name web --mode global --restart-delay 0s web:1");
+    lab.node(node).run("service create --name web --mode global --restart-delay 0s web:1");
 }
 
 /// Waits until these nodes are ready, with the manager status of each.
@@ -44,11 +43,7 @@ fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
                 false => status.is_empty(),
             })
         };
-        Ok(if expected.iter().all(is_ready) {
-            Ok(())
-        } else {
-            Err(nodes)
-        })
+        Ok(if expected.iter().all(is_ready) { Ok(()) } else { Err(nodes) })
     })
     .unwrap();
 }
@@ -122,9 +117,8 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
 
 /// Everything that a recovery must keep.
 fn identity(node: &Node) -> Vec<String> {
-    let mut lines = ["worker", "manager"]
-        .map(|role| node.run(&format!("join-token -q {role}")))
-        .to_vec();
+    let mut lines =
+        ["worker", "manager"].map(|role| node.run(&format!("join-token -q {role}"))).to_vec();
     lines.push(node.run("swarm ca"));
     lines.push(node.run("secret ls -q"));
     lines.push(node.run("network ls -q"));
@@ -145,13 +139,8 @@ mod slow {
         std::fs::write(&key, "correct horse").unwrap();
         std::fs::write(&wrong, "battery staple").unwrap();
         let file = lab.dir().join("swarm.backup");
-        lab.node(0).run(&format!(
-            "backup --key-file {} {}",
-            key.display(),
-            file.display()
-        ));
-        lab.node(0)
-            .run("service create -d --replicas 0 --name later web:1");
+        lab.node(0).run(&format!("backup --key-file {} {}", key.display(), file.display()));
+        lab.node(0).run("service create -d --replicas 0 --name later web:1");
         let worker = refused(
             lab.node(1),
             &format!("backup --key-file {} {}", key.display(), file.display()),
@@ -181,10 +170,7 @@ mod slow {
         wait_nodes(&lab, new, &[(1, false), (2, false), (new, true)]);
         assert_eq!(lab.node(new).run("join-token -q manager"), token);
         let services = lab.node(new).run("service ls --format {{.Name}}");
-        assert_eq!(
-            services, "web\n",
-            "the backup is older than the other service"
-        );
+        assert_eq!(services, "web\n", "the backup is older than the other service");
         assert_eq!(lab.node(1).container_pids().unwrap(), running);
 
         // The workers also follow the new manager after a restart.
@@ -194,11 +180,7 @@ mod slow {
         // The previous manager returns, and becomes a worker.
         lab.node_mut(0).power_on().unwrap();
         lab.node(0).start_daemon().unwrap();
-        wait_nodes(
-            &lab,
-            new,
-            &[(0, false), (1, false), (2, false), (new, true)],
-        );
+        wait_nodes(&lab, new, &[(0, false), (1, false), (2, false), (new, true)]);
         wait_until_worker(lab.node(0));
     }
 
@@ -217,8 +199,7 @@ mod slow {
         lab.node(0).run("network create -d overlay front");
         let key = lab.dir().join("secret");
         std::fs::write(&key, "content").unwrap();
-        lab.node(0)
-            .run(&format!("secret create key {}", key.display()));
+        lab.node(0).run(&format!("secret create key {}", key.display()));
 
         let error = refused(lab.node(0), "init --force-new-cluster --yes");
         for other in [1, 2] {
@@ -306,11 +287,7 @@ impl Loss {
         assert_eq!(identity(survivor), before);
         let ready = self.remaining().map(|node| (node, node == self.survivor));
         wait_nodes(lab, self.survivor, &ready.collect::<Vec<_>>());
-        assert_eq!(
-            self.containers(lab),
-            running,
-            "{self:?}: a container stopped"
-        );
+        assert_eq!(self.containers(lab), running, "{self:?}: a container stopped");
         running
     }
 
@@ -372,12 +349,9 @@ fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
 fn replace(lab: &mut Lab, survivor: usize, lost: &[usize]) {
     for node in lost {
         let name = lab.node(*node).name().to_owned();
-        lab.node(survivor).run(&format!(
-            "node update --label-add disk={name} --availability pause {name}"
-        ));
-        let token = lab
-            .node(survivor)
-            .run(&format!("token create -q --node {name}"));
+        lab.node(survivor)
+            .run(&format!("node update --label-add disk={name} --availability pause {name}"));
+        let token = lab.node(survivor).run(&format!("token create -q --node {name}"));
         std::fs::remove_dir_all(lab.node(*node).dir().join("state")).unwrap();
         lab.node_mut(*node).power_on().unwrap();
         lab.node(*node).start_daemon().unwrap();
@@ -385,12 +359,9 @@ fn replace(lab: &mut Lab, survivor: usize, lost: &[usize]) {
         let join = format!("join --token {} {remote}", token.trim());
         lab.node(*node).run(&join);
         let format = "{{.Spec.Labels}} {{.Spec.Availability}}";
-        let spec = lab
-            .node(survivor)
-            .ctl(&["node", "inspect", "--format", format, &name]);
+        let spec = lab.node(survivor).ctl(&["node", "inspect", "--format", format, &name]);
         assert_eq!(spec.unwrap().trim(), format!("map[disk:{name}] pause"));
-        lab.node(survivor)
-            .run(&format!("node update --availability active {name}"));
+        lab.node(survivor).run(&format!("node update --availability active {name}"));
     }
     let nodes = lab.node(survivor).run("node ls -q");
     assert_eq!(nodes.lines().count(), NODES, "{nodes}");
@@ -439,10 +410,7 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
 fn wait_until_worker(node: &Node) {
     let stopped = wait_for("the old manager to stop", || {
         let text = node.finish("node ls", "").text();
-        Ok(text
-            .contains("not a swarm manager")
-            .then_some(())
-            .ok_or(text))
+        Ok(text.contains("not a swarm manager").then_some(()).ok_or(text))
     });
     stopped.unwrap();
 }

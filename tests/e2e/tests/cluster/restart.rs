@@ -45,19 +45,9 @@ fn containers_survive_daemon_restarts() {
             demo.wait_nodes_ready(MANAGERS + WORKERS).unwrap();
         }
         demo.wait_replicas("web", "5/5").unwrap();
-        assert_eq!(
-            containers(demo.lab).unwrap(),
-            before,
-            "after signal {signal}"
-        );
+        assert_eq!(containers(demo.lab).unwrap(), before, "after signal {signal}");
     }
-    let history = [
-        "service",
-        "ps",
-        "web",
-        "--format",
-        "{{.Name}} {{.CurrentState}}",
-    ];
+    let history = ["service", "ps", "web", "--format", "{{.Name}} {{.CurrentState}}"];
     let tasks = demo.manager().unwrap().ctl(&history).unwrap();
     assert_eq!(tasks.lines().count(), 5, "no task was replaced:\n{tasks}");
 }
@@ -99,11 +89,8 @@ mod slow {
         for service in ["web", "db"] {
             demo.wait_replicas(service, "5/5").unwrap();
         }
-        let (lab, before, is_over) = (
-            &*demo.lab,
-            containers(demo.lab).unwrap(),
-            AtomicBool::new(false),
-        );
+        let (lab, before, is_over) =
+            (&*demo.lab, containers(demo.lab).unwrap(), AtomicBool::new(false));
         let (requests, errors) = std::thread::scope(|scope| {
             let client = scope.spawn(|| request_pages(lab, &is_over));
             // A worker, and then two of three managers.
@@ -119,19 +106,12 @@ mod slow {
                     lab.node(*node).start_daemon().unwrap();
                 }
                 wait_states(lab.node(0), &[]);
-                assert_eq!(
-                    containers(lab).unwrap(),
-                    before,
-                    "without the daemons of {lost:?}"
-                );
+                assert_eq!(containers(lab).unwrap(), before, "without the daemons of {lost:?}");
             }
             is_over.store(true, Ordering::Relaxed);
             client.join().unwrap()
         });
-        println!(
-            "{} of {requests} requests failed, no container stopped",
-            errors.len()
-        );
+        println!("{} of {requests} requests failed, no container stopped", errors.len());
         assert!(requests > 0 && errors.is_empty(), "{errors:?}");
     }
 }
@@ -167,11 +147,7 @@ fn container_exit_during_daemon_restart_is_detected() {
     node.start_daemon().unwrap();
     wait_for("the replacement", || {
         let now = node.pids_of("web")?;
-        Ok(if now.len() == 1 && now != old {
-            Ok(())
-        } else {
-            Err(format!("{now:?}"))
-        })
+        Ok(if now.len() == 1 && now != old { Ok(()) } else { Err(format!("{now:?}")) })
     })
     .unwrap();
 }

@@ -31,15 +31,8 @@ fn load_images(lab: &Lab) {
             name: &format!("checked:{version}"),
             program: &lab.programs().web,
             command: &["/bin/web"],
-            env: &[
-                &format!("VERSION={version}"),
-                &format!("START_SECONDS={delay}"),
-            ],
-            check: if is_checked {
-                &["/bin/web", "check"]
-            } else {
-                &[]
-            },
+            env: &[&format!("VERSION={version}"), &format!("START_SECONDS={delay}")],
+            check: if is_checked { &["/bin/web", "check"] } else { &[] },
         };
         lab.load_image(&recipe).unwrap();
     }
@@ -70,12 +63,7 @@ fn breathe(load: &Load) {
 }
 
 fn nothing_lost(what: &str, outcome: &Outcome) {
-    let Outcome {
-        responses,
-        lasted,
-        reconnects,
-        lost,
-    } = outcome;
+    let Outcome { responses, lasted, reconnects, lost } = outcome;
     println!("{what}: {responses} responses in {lasted:.1?}, {reconnects} reconnects");
     assert!(lost.is_empty(), "{what}: {} lost: {lost:#?}", lost.len());
 }
@@ -115,11 +103,7 @@ fn rolling_updates_lose_no_request() {
             let name = format!("checked:{version}");
             let is_new = image.as_str().is_some_and(|it| it.starts_with(&name));
             let is_done = is_new && state == "completed";
-            Ok(if is_done {
-                Ok(())
-            } else {
-                Err(format!("{image}: {state}"))
-            })
+            Ok(if is_done { Ok(()) } else { Err(format!("{image}: {state}")) })
         })
         .unwrap();
         // An update is complete before the last of the old tasks have stopped.
@@ -131,10 +115,7 @@ fn rolling_updates_lose_no_request() {
         .unwrap();
         eventually("closed connections", || Ok(load.reconnects() > 0)).unwrap();
         breathe(&load);
-        nothing_lost(
-            &format!("update to version {version}"),
-            &load.stop().unwrap(),
-        );
+        nothing_lost(&format!("update to version {version}"), &load.stop().unwrap());
         for at in &at {
             assert_eq!(lab.outside(|| calls::whoami(*at)).unwrap().version, version);
         }

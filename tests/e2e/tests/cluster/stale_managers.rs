@@ -54,8 +54,7 @@ mod slow {
         let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
         let remote = format!("{}:2377", manager.address());
         let node = demo.lab.node(worker);
-        node.ctl(&["join", "--token", token.trim(), &remote])
-            .unwrap();
+        node.ctl(&["join", "--token", token.trim(), &remote]).unwrap();
         let hostname = node.name();
         let create =
             format!("service create --constraint node.hostname=={hostname} --name web web:1");

@@ -16,25 +16,13 @@ fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
 
 /// A line with action, request and name for each event. Empty while the manager starts.
 fn audit_log(node: &Node) -> String {
-    let list = [
-        "events",
-        "--filter=type=audit",
-        "--since=1h",
-        "--until=0s",
-        "--format=json",
-    ];
+    let list = ["events", "--filter=type=audit", "--since=1h", "--until=0s", "--format=json"];
     let events = node.ctl(&list).unwrap_or_default();
     let lines = events.lines().map(|line| {
         let event: Value = serde_json::from_str(line).unwrap();
         let attributes = &event["Actor"]["Attributes"];
-        let fields = [
-            &event["Action"],
-            &attributes["request"],
-            &attributes["name"],
-        ];
-        fields
-            .map(|field| field.as_str().unwrap_or_default())
-            .join(",")
+        let fields = [&event["Action"], &attributes["request"], &attributes["name"]];
+        fields.map(|field| field.as_str().unwrap_or_default()).join(",")
     });
     lines.collect::<Vec<_>>().join("\n")
 }
@@ -51,9 +39,10 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     check_statuses(second, &[("GET /networks/net", "", 200)]);
 
     first.stop_daemon(TERMINATE).unwrap();
-    eventually("the loss of the quorum", || {
-        Ok(request(second, "GET /services", "")?.status == 503)
-    })
+    eventually(
+        "the loss of the quorum",
+        || Ok(request(second, "GET /services", "")?.status == 503),
+    )
     .unwrap();
     check_statuses(
         second,
@@ -72,10 +61,7 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
     let networks = request(second, "GET /networks", "").unwrap().text();
     assert!(networks.contains("bridge") && !networks.contains("overlay"));
     let info = request(second, "GET /info", "").unwrap().json().unwrap();
-    assert!(
-        info["Swarm"]["Error"].to_string().contains("leader"),
-        "{info}"
-    );
+    assert!(info["Swarm"]["Error"].to_string().contains("leader"), "{info}");
     assert!(info["Swarm"]["Nodes"].is_null(), "{info}");
     second.ctl(&["volume", "rm", "data"]).unwrap();
 

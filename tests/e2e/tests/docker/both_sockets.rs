@@ -144,9 +144,7 @@ fn lists(node: &Node) -> Vec<String> {
         let filters = filters.replace("$web", &web).replace("$front", &front);
         let answers = kind.list(node, &filters);
         if answers.iter().any(|answer| answer.as_deref() != *expected) {
-            differences.push(format!(
-                "{kind:?} {filters}: {answers:?} instead of {expected:?}"
-            ));
+            differences.push(format!("{kind:?} {filters}: {answers:?} instead of {expected:?}"));
         }
     }
     differences
@@ -159,17 +157,11 @@ fn lookups(node: &Node) -> Vec<String> {
         let id = id.unwrap();
         let short: String = id.trim_start_matches("sha256:").chars().take(12).collect();
         let found = Some(id.clone());
-        for (key, expected) in [
-            (name, &found),
-            (&id, &found),
-            (&short, &found),
-            ("nothing", &None),
-        ] {
+        for (key, expected) in [(name, &found), (&id, &found), (&short, &found), ("nothing", &None)]
+        {
             let answers = kind.find(node, key);
             if answers.iter().any(|answer| answer != expected) {
-                differences.push(format!(
-                    "{kind:?} {key}: {answers:?} instead of {expected:?}"
-                ));
+                differences.push(format!("{kind:?} {key}: {answers:?} instead of {expected:?}"));
             }
         }
         let listed = ctl(node, &format!("{} ls -q", kind.word())).unwrap();
@@ -188,10 +180,7 @@ fn removals(node: &Node) -> Vec<String> {
         let text = response.text();
         let is_refused = own.as_ref().is_err_and(|error| error.contains(words));
         if !is_refused || response.status != status || !text.contains(words) {
-            differences.push(format!(
-                "rm {kind:?} {key}: {own:?}, {} {text}",
-                response.status
-            ));
+            differences.push(format!("rm {kind:?} {key}: {own:?}, {} {text}", response.status));
         }
     }
     differences
@@ -238,10 +227,7 @@ impl Kind {
             Volume => ("{{.Name}}", "/volumes?"),
             Network => ("{{.Name}}", "/networks?"),
         };
-        let own = ctl(
-            node,
-            &format!("{} ls --format {format}{}", self.word(), flags(filters)),
-        );
+        let own = ctl(node, &format!("{} ls --format {format}{}", self.word(), flags(filters)));
         let docker = get(node, &format!("{path}{}", parameter(filters))).map(|list| {
             let objects = list.get("Volumes").unwrap_or(&list).as_array().unwrap();
             let names = objects.iter().map(|object| match self {
@@ -262,10 +248,7 @@ impl Kind {
             Network => ("Id", ""),
         };
         let word = self.word();
-        let own = ctl(
-            node,
-            &format!("{word} inspect --format {{{{.{field}}}}} {key}"),
-        );
+        let own = ctl(node, &format!("{word} inspect --format {{{{.{field}}}}} {key}"));
         let docker = get(node, &format!("/{word}s/{key}{suffix}"));
         [
             own.ok().map(|id| id.trim().to_owned()),
@@ -274,11 +257,7 @@ impl Kind {
     }
 
     fn prune_by_ctl(self, node: &Node, filters: &str) {
-        ctl(
-            node,
-            &format!("{} prune --force{}", self.word(), flags(filters)),
-        )
-        .unwrap();
+        ctl(node, &format!("{} prune --force{}", self.word(), flags(filters))).unwrap();
     }
 
     fn prune_by_api(self, node: &Node, filters: &str) {
@@ -294,11 +273,7 @@ fn ctl(node: &Node, line: &str) -> Result<String, String> {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let output = node.ctl_command(&args).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if output.status.success() {
-        Ok(text(&output.stdout))
-    } else {
-        Err(text(&output.stderr))
-    }
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
 fn get(node: &Node, path: &str) -> Option<Value> {
@@ -308,9 +283,7 @@ fn get(node: &Node, path: &str) -> Option<Value> {
 }
 
 fn flags(filters: &str) -> String {
-    let flags = filters
-        .split_whitespace()
-        .flat_map(|filter| [" --filter ", filter]);
+    let flags = filters.split_whitespace().flat_map(|filter| [" --filter ", filter]);
     flags.collect()
 }
 

@@ -21,9 +21,7 @@ fn start(plugins: &[Client]) -> Option<(Lab, Docker)> {
     let docker = Docker::with(lab.node(0), Client::Cli29, plugins)?;
     let script = recorded::directory().join("base.sh");
     let import = "docker import --change 'CMD [\"sh\"]' base.tar busybox";
-    docker
-        .sh(&format!("sh {} base.tar; {import}", script.display()))
-        .unwrap();
+    docker.sh(&format!("sh {} base.tar; {import}", script.display())).unwrap();
     Some((lab, docker))
 }
 
@@ -34,16 +32,7 @@ fn dockerfile(docker: &Docker, text: &str) {
 }
 
 fn run(node: &Node, image: &str, script: &str) -> String {
-    let run = [
-        "run",
-        "--rm",
-        "--network",
-        "none",
-        image,
-        "sh",
-        "-c",
-        script,
-    ];
+    let run = ["run", "--rm", "--network", "none", image, "sh", "-c", script];
     node.ctl(&run).unwrap()
 }
 
@@ -89,16 +78,8 @@ fn contexts_and_outputs(docker: &Docker, node: &Node) {
     let id = docker.sh(input).unwrap();
     assert_eq!(docker.sh("docker images -q --no-trunc piped").unwrap(), id);
     assert_eq!(run(node, "piped", "cat /f"), "text\n");
-    refuses(
-        docker,
-        "docker build -f app/none app",
-        "failed to read dockerfile",
-    );
-    refuses(
-        docker,
-        "docker build --cgroup-parent a app",
-        "cgroup-parent: not supported",
-    );
+    refuses(docker, "docker build -f app/none app", "failed to read dockerfile");
+    refuses(docker, "docker build --cgroup-parent a app", "cgroup-parent: not supported");
 }
 
 fn without_buildx(docker: &Docker, node: &Node) {
@@ -112,11 +93,7 @@ fn without_buildx(docker: &Docker, node: &Node) {
         )
     };
     let output = docker.sh(&build(0)).unwrap();
-    for words in [
-        "Step 3/3 : RUN echo",
-        "10.9.9.9",
-        "Successfully tagged old:latest",
-    ] {
+    for words in ["Step 3/3 : RUN echo", "10.9.9.9", "Successfully tagged old:latest"] {
         assert!(output.contains(words), "{output}");
     }
     assert_eq!(run(node, "old", "cat /f"), "text\n0\n");
@@ -130,10 +107,7 @@ fn without_buildx(docker: &Docker, node: &Node) {
 
 /// The client provides the login for base images, and pushes the result.
 fn private_registry(docker: &Docker, lab: &Lab) {
-    let settings = Settings {
-        auth: Auth::Basic,
-        ..Settings::default()
-    };
+    let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(lab, settings).unwrap();
     let host = registry.host();
     dockerfile(docker, "FROM busybox\nLABEL a=b");
@@ -171,13 +145,8 @@ fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
         let index: serde_json::Value = serde_json::from_slice(&index).unwrap();
         index["manifests"].as_array().map(Vec::len)
     };
-    let output = build(&format!(
-        "--push --cache-to type=registry,ref={host}/cache,mode=max"
-    ));
-    assert!(
-        output.contains("compiled-amd64") && output.contains("compiled-arm64"),
-        "{output}"
-    );
+    let output = build(&format!("--push --cache-to type=registry,ref={host}/cache,mode=max"));
+    assert!(output.contains("compiled-amd64") && output.contains("compiled-arm64"), "{output}");
     assert_eq!(platforms(), Some(2));
     docker.sh(&format!("docker push {host}/shop")).unwrap();
     assert_eq!(platforms(), Some(2));
@@ -188,10 +157,7 @@ fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
 }
 
 fn targets_of_bake(docker: &Docker, node: &Node) {
-    dockerfile(
-        docker,
-        "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE",
-    );
+    dockerfile(docker, "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE");
     let file = r#"
         target "base" { context = "app" }
         target "web" {
@@ -204,11 +170,7 @@ fn targets_of_bake(docker: &Docker, node: &Node) {
     std::fs::write(docker.dir().join("docker-bake.hcl"), file).unwrap();
     docker.sh("docker buildx bake web").unwrap();
     assert_eq!(run(node, "web", "cat /made"), "made\nbase\n");
-    refuses(
-        docker,
-        "docker buildx bake --set base.args.CODE=7 web",
-        "exit code: 7",
-    );
+    refuses(docker, "docker buildx bake --set base.args.CODE=7 web", "exit code: 7");
     let archive = "docker build -o type=docker,dest=saved.tar -t saved app
         docker rmi saved; docker load -i saved.tar";
     docker.sh(archive).unwrap();
@@ -221,17 +183,9 @@ fn invalid_requests(node: &Node) {
         ("POST /build?t=Web", "", "invalid reference format"),
         ("POST /build?buildargs=[1]", "", "buildargs"),
         ("POST /build?memory=much", "", "memory"),
-        (
-            "POST /build?cgroupparent=a",
-            "",
-            "cgroupparent: not supported",
-        ),
+        ("POST /build?cgroupparent=a", "", "cgroupparent: not supported"),
         ("POST /build?remote=client-session", "", "session"),
-        (
-            "POST /build?dockerfile=../../salt",
-            "FROM busybox",
-            "the context has no file",
-        ),
+        ("POST /build?dockerfile=../../salt", "FROM busybox", "the context has no file"),
         ("POST /build", "FORM busybox", "unknown instruction"),
         ("POST /grpc", "", "no upgrade proto"),
         ("POST /session", "", "Session-Uuid"),
@@ -247,9 +201,7 @@ fn invalid_requests(node: &Node) {
     // Something else than HTTP/2 after the upgrade closes the connection.
     let mut stream = http::connect(node).unwrap();
     let upgrade = "POST /grpc HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
-    stream
-        .write_all(&[upgrade.as_bytes(), &[7; 100]].concat())
-        .unwrap();
+    stream.write_all(&[upgrade.as_bytes(), &[7; 100]].concat()).unwrap();
     let mut answer = vec![];
     stream.read_to_end(&mut answer).unwrap();
     assert!(answer.starts_with(b"HTTP/1.1 101 "));
@@ -267,12 +219,7 @@ fn invalid_requests(node: &Node) {
         write!(stream, "{head}: {}\r\n\r\n{text}", text.len()).unwrap();
         eventually("the step", || Ok(count()? > before)).unwrap();
         if is_requested {
-            assert_eq!(
-                http::request(node, "POST /build/cancel?id=a", "")
-                    .unwrap()
-                    .status,
-                200
-            );
+            assert_eq!(http::request(node, "POST /build/cancel?id=a", "").unwrap().status, 200);
             let mut answer = String::new();
             stream.read_to_string(&mut answer).unwrap();
             assert!(answer.contains("build canceled"), "{answer}");
@@ -284,9 +231,7 @@ fn invalid_requests(node: &Node) {
 
 fn cache(docker: &Docker) {
     let size = || docker.json("docker system df --format json").unwrap()[3]["Size"].clone();
-    docker
-        .sh("docker builder prune -f --filter until=1h")
-        .unwrap();
+    docker.sh("docker builder prune -f --filter until=1h").unwrap();
     assert_ne!(size(), "0B");
     docker.sh("docker system prune -af").unwrap();
     assert_eq!(docker.sh("docker images -aq").unwrap(), "");

@@ -19,9 +19,7 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
     };
     let node = lab.node(0);
     let docker = Docker::new(node).unwrap();
-    docker
-        .sh("docker run -d --name up box; docker create --name new box")
-        .unwrap();
+    docker.sh("docker run -d --name up box; docker create --name new box").unwrap();
     invalid_requests_are_refused(node);
     assert_eq!(docker.sh("docker ps -aq | wc -l").unwrap(), "2\n");
     docker.sh("docker run --name ended box echo b").unwrap();
@@ -96,11 +94,7 @@ fn upgrade(node: &Node, call: &str, input: &str) -> UnixStream {
         stream.read_exact(&mut byte).unwrap();
         head.extend(byte);
     }
-    assert!(
-        head.starts_with(b"HTTP/1.1 101 UPGRADED"),
-        "{:?}",
-        Response::parse(&head)
-    );
+    assert!(head.starts_with(b"HTTP/1.1 101 UPGRADED"), "{:?}", Response::parse(&head));
     stream
 }
 
@@ -137,9 +131,7 @@ fn streams_have_several_forms(node: &Node) {
 
 fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
     // The client requests `StdinOnce`, so the end of the input also ends the container.
-    docker
-        .sh("docker create -i --name reader box cat; docker start reader")
-        .unwrap();
+    docker.sh("docker create -i --name reader box cat; docker start reader").unwrap();
     let mut stream = node.inside(|| connect(node)).unwrap();
     let call = "POST /containers/reader/attach?stream=1&stdin=1&stdout=1";
     write!(stream, "{call} HTTP/1.1\r\nHost: docker\r\n\r\n").unwrap();
@@ -163,11 +155,7 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
     let mut streams = vec![
         upgrade(node, &format!("{unread}/start"), ""),
         upgrade(node, "/containers/up/attach?stream=1&stdout=1", ""),
-        upgrade(
-            node,
-            "/containers/new/attach?stream=1&stdout=1&stdin=1",
-            "x",
-        ),
+        upgrade(node, "/containers/new/attach?stream=1&stdout=1&stdin=1", "x"),
     ];
     for call in [
         "GET /events",
@@ -186,11 +174,7 @@ fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
     assert!(exit_code(node, &unread).is_null());
     let with_clients = connections().unwrap();
     drop(streams);
-    eventually(
-        "the program continues",
-        || Ok(exit_code(node, &unread) == 7),
-    )
-    .unwrap();
+    eventually("the program continues", || Ok(exit_code(node, &unread) == 7)).unwrap();
     eventually("only the listener remains", || Ok(connections()? == 1)).unwrap();
     assert!(with_clients > 7, "{with_clients}");
 }

@@ -11,9 +11,7 @@ use swarm_e2e::docker::Docker;
 pub(crate) fn check(docker: &Docker, transcript: &str) {
     let prelude =
         "exec 2>&1; until_true() { until eval \"$1\" >/dev/null 2>&1; do sleep 0.1; done; }";
-    let lines = transcript
-        .lines()
-        .filter(|line| !(line.is_empty() || line.starts_with('#')));
+    let lines = transcript.lines().filter(|line| !(line.is_empty() || line.starts_with('#')));
     let mut sessions: Vec<(String, String)> = vec![];
     for line in lines {
         match (line.split_at_checked(2), sessions.last_mut()) {
@@ -26,16 +24,11 @@ pub(crate) fn check(docker: &Docker, transcript: &str) {
     for (script, expected) in sessions {
         let mut command = docker.program("timeout");
         command.arg(TIMEOUT.as_secs().to_string());
-        let output = command
-            .args(["sh", "-c", &format!("{prelude}\n{script}")])
-            .output()
-            .unwrap();
+        let output = command.args(["sh", "-c", &format!("{prelude}\n{script}")]).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).replace('\r', "");
         if text.trim_end() != expected.trim_end() {
-            failures.push(format!(
-                "$ {script}\n{text}-- {}, instead of:\n{expected}",
-                output.status
-            ));
+            failures
+                .push(format!("$ {script}\n{text}-- {}, instead of:\n{expected}", output.status));
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -22,10 +22,7 @@ fn docker_cli_manages_images_and_volumes() {
         return;
     };
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    let settings = Settings {
-        auth: Auth::Basic,
-        ..Settings::default()
-    };
+    let settings = Settings { auth: Auth::Basic, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();
     archives(&docker);
     lists(&docker);
@@ -62,21 +59,11 @@ fn archives(docker: &Docker) {
     let save = "docker tag files:1 files:2; docker save files | gzip > saved.tgz
         docker rmi files:1 files:2";
     let removed = docker.sh(save).unwrap();
-    assert_eq!(
-        removed,
-        format!("Untagged: files:1\nUntagged: files:2\nDeleted: {id}")
-    );
+    assert_eq!(removed, format!("Untagged: files:1\nUntagged: files:2\nDeleted: {id}"));
     let loaded = docker.sh("docker load -i saved.tgz").unwrap();
     assert_eq!(loaded, "Loaded image: files:1\nLoaded image: files:2\n");
-    assert_eq!(
-        docker.sh("docker images -q --no-trunc files:2").unwrap(),
-        id
-    );
-    refuses(
-        docker,
-        "docker save -o x.tar files:1 none",
-        "No such image: none:latest",
-    );
+    assert_eq!(docker.sh("docker images -q --no-trunc files:2").unwrap(), id);
+    refuses(docker, "docker save -o x.tar files:1 none", "No such image: none:latest");
 }
 
 fn lists(docker: &Docker) {
@@ -98,61 +85,28 @@ fn transfers(docker: &Docker, node: &Node, registry: &LabRegistry) {
     let name = format!("{host}/team/files");
     let login =
         |password| format!("echo {password} | docker login -u alice --password-stdin {host}");
-    docker
-        .sh(&format!(
-            "docker tag files:1 {name}:1; docker tag busybox:1 {name}:2"
-        ))
-        .unwrap();
+    docker.sh(&format!("docker tag files:1 {name}:1; docker tag busybox:1 {name}:2")).unwrap();
     refuses(docker, &format!("docker push {name}:1"), "denied");
     refuses(docker, &login("wrong"), "refused the credentials");
-    assert!(
-        docker
-            .sh(&login("secret"))
-            .unwrap()
-            .contains("Login Succeeded")
-    );
-    refuses(
-        docker,
-        &format!("docker push {name}:3"),
-        "does not exist locally",
-    );
-    let pushed = docker
-        .sh(&format!("docker push --all-tags {name}"))
-        .unwrap();
+    assert!(docker.sh(&login("secret")).unwrap().contains("Login Succeeded"));
+    refuses(docker, &format!("docker push {name}:3"), "does not exist locally");
+    let pushed = docker.sh(&format!("docker push --all-tags {name}")).unwrap();
     let (_, manifest) = registry.inner().manifest("team/files", "2").unwrap();
-    assert!(
-        pushed.ends_with(&format!(" size: {}\n", manifest.len())),
-        "{pushed}"
-    );
+    assert!(pushed.ends_with(&format!(" size: {}\n", manifest.len())), "{pushed}");
 
-    docker
-        .sh(&format!("docker rmi {name}:1 {name}:2 files:1 files:2"))
-        .unwrap();
+    docker.sh(&format!("docker rmi {name}:1 {name}:2 files:1 files:2")).unwrap();
     let pulled = docker.sh(&format!("docker pull {name}:1")).unwrap();
-    for words in [
-        "1: Pulling from team/files",
-        "Pull complete",
-        "Downloaded newer image",
-    ] {
+    for words in ["1: Pulling from team/files", "Pull complete", "Downloaded newer image"] {
         assert!(pulled.contains(words), "{pulled}");
     }
-    let digest = pulled
-        .lines()
-        .find_map(|line| line.strip_prefix("Digest: "))
-        .unwrap();
+    let digest = pulled.lines().find_map(|line| line.strip_prefix("Digest: ")).unwrap();
     assert!(pushed.contains(&format!("1: digest: {digest}")), "{pushed}");
     let again = docker.sh(&format!("docker pull {name}@{digest}")).unwrap();
     assert!(again.contains("Image is up to date"), "{again}");
-    docker
-        .sh(&format!("docker pull --all-tags {name}"))
-        .unwrap();
+    docker.sh(&format!("docker pull --all-tags {name}")).unwrap();
     assert_eq!(names(docker, &name), format!("{name}:1 {name}:2"));
     refuses(docker, &format!("docker pull {name}:3"), "not found");
-    refuses(
-        docker,
-        &format!("docker pull --platform linux/s390x {name}:1"),
-        "linux/s390x",
-    );
+    refuses(docker, &format!("docker pull --platform linux/s390x {name}:1"), "linux/s390x");
 
     // The client pins the image of a service with the description of the registry.
     let create = format!(
@@ -182,21 +136,13 @@ fn volumes(docker: &Docker, node: &Node) {
     }
     let usage = docker.json("docker system df --format json").unwrap();
     let counts = |row: usize| json!([usage[row]["TotalCount"], usage[row]["Active"]]);
-    assert_eq!(
-        [counts(0), counts(2)],
-        [json!(["2", "1"]), json!(["3", "1"])]
-    );
+    assert_eq!([counts(0), counts(2)], [json!(["2", "1"]), json!(["3", "1"])]);
     assert_ne!(usage[2]["Size"], "0B");
 
     refuses(docker, "docker volume rm -f data", "volume is in use");
     refuses(docker, "docker volume rm none", "no such volume");
     docker.sh("docker volume rm -f none").unwrap();
-    assert!(
-        docker
-            .sh("docker volume prune -f")
-            .unwrap()
-            .contains(&anonymous)
-    );
+    assert!(docker.sh("docker volume prune -f").unwrap().contains(&anonymous));
     assert_eq!(docker.sh("docker volume ls -q").unwrap(), "data\nidle\n");
     docker.sh("docker volume prune -af").unwrap();
     assert_eq!(docker.sh("docker volume ls -q").unwrap(), "data\n");
@@ -243,51 +189,25 @@ fn invalid_requests_change_nothing(docker: &Docker, node: &Node) {
     let archive = std::fs::read(docker.dir().join("files.tar")).unwrap();
     let mut stream = http::connect(node).unwrap();
     let head = "POST /images/create?fromSrc=-&repo=cut HTTP/1.1\r\nContent-Length: 10240\r\n\r\n";
-    stream
-        .write_all(&[head.as_bytes(), &archive[..1024]].concat())
-        .unwrap();
+    stream.write_all(&[head.as_bytes(), &archive[..1024]].concat()).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     stream.read_to_end(&mut vec![]).unwrap();
     let work = node.state_dir().join("images/tmp");
-    eventually("the end of the import", || {
-        Ok(std::fs::read_dir(&work)?.count() == 0)
-    })
-    .unwrap();
+    eventually("the end of the import", || Ok(std::fs::read_dir(&work)?.count() == 0)).unwrap();
     assert_eq!(state(), before);
 }
 
 fn removal(docker: &Docker, node: &Node) {
-    docker
-        .sh("docker import files.tar; docker import files.tar")
-        .unwrap();
-    let dangling = || {
-        docker
-            .sh("docker images -q -f dangling=true")
-            .unwrap()
-            .lines()
-            .count()
-    };
-    docker
-        .sh("docker image prune -f --filter until=1h")
-        .unwrap();
+    docker.sh("docker import files.tar; docker import files.tar").unwrap();
+    let dangling = || docker.sh("docker images -q -f dangling=true").unwrap().lines().count();
+    docker.sh("docker image prune -f --filter until=1h").unwrap();
     assert_eq!(dangling(), 2);
     docker.sh("docker image prune -f").unwrap();
     assert_eq!(dangling(), 0);
-    let pruned = docker
-        .sh("docker image prune -af --filter label=team")
-        .unwrap();
-    assert!(
-        pruned.contains("team/files:1") && !pruned.contains("busybox"),
-        "{pruned}"
-    );
-    refuses(
-        docker,
-        "docker rmi $(docker images -q busybox)",
-        "conflict: unable to remove",
-    );
+    let pruned = docker.sh("docker image prune -af --filter label=team").unwrap();
+    assert!(pruned.contains("team/files:1") && !pruned.contains("busybox"), "{pruned}");
+    refuses(docker, "docker rmi $(docker images -q busybox)", "conflict: unable to remove");
     node.ctl(&["container", "rm", "user"]).unwrap();
-    docker
-        .sh("docker image prune -af; docker volume rm data")
-        .unwrap();
+    docker.sh("docker image prune -af; docker volume rm data").unwrap();
     assert_eq!(names(docker, "-a"), "");
 }

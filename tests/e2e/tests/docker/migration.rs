@@ -29,11 +29,7 @@ fn answer(path: &str) -> Value {
         ]),
         "/services" => json!([
             service("web", "shop", json!({})),
-            service(
-                "proxy",
-                "shop",
-                json!({"ContainerSpec": {"Mounts": [socket]}})
-            ),
+            service("proxy", "shop", json!({"ContainerSpec": {"Mounts": [socket]}})),
             service("app", "old", json!({"LogDriver": {"Name": "gelf"}})),
         ]),
         "/secrets" => json!([{"Spec": {"Name": "password"}}]),

@@ -30,19 +30,12 @@ fn invalid_requests_to_dockers_api_change_nothing() {
     invalid_documents(node);
     invalid_messages(node);
     assert_eq!(request(node, "GET /services", "").unwrap().text(), "[]\n");
-    let created = request(
-        node,
-        "POST /services/create",
-        format!("\u{feff}{SERVICE}\r\n"),
-    );
+    let created = request(node, "POST /services/create", format!("\u{feff}{SERVICE}\r\n"));
     assert_eq!(created.unwrap().status, 201);
     half_closed_connections(node);
 
     let log = node.log_tail(1000);
-    assert!(
-        !log.contains("panicked") && !log.contains("hunter2"),
-        "{log}"
-    );
+    assert!(!log.contains("panicked") && !log.contains("hunter2"), "{log}");
     let unlisted = unlisted_calls(&log);
     assert!(unlisted.contains(&"GET /unknown"), "{log}");
     assert!(!unlisted.iter().any(|call| call.contains("/plugins")));
@@ -79,11 +72,7 @@ fn invalid_targets(node: &Node) {
         (&deep, 400, "invalid filter"),
         ("GET /tasks?filters=%7B%22a%22:[%22b%22]%7D", 400, "filter"),
         ("GET /services?status=perhaps", 400, "status"),
-        (
-            "POST /swarm/update?version=-1",
-            400,
-            "invalid swarm version",
-        ),
+        ("POST /swarm/update?version=-1", 400, "invalid swarm version"),
         ("POST /plugins/create", 501, "only installed"),
         ("POST /plugins/pull", 400, "not a plugin name"),
         ("POST /plugins/a/b/enable?timeout=-1", 400, "timeout"),
@@ -178,12 +167,7 @@ fn only_permitted_users_reach_dockers_sockets() {
     let everyone = || std::fs::Permissions::from_mode(0o777);
     std::fs::set_permissions(dir.path(), everyone()).unwrap();
     let socket = dir.path().join("docker.sock");
-    let options = [
-        "--docker-socket",
-        socket.to_str().unwrap(),
-        "--group",
-        "4242",
-    ];
+    let options = ["--docker-socket", socket.to_str().unwrap(), "--group", "4242"];
     let Some(mut lab) = swarm_e2e::lab_with(&options) else {
         return;
     };
@@ -197,21 +181,12 @@ fn only_permitted_users_reach_dockers_sockets() {
         return;
     };
     // Other users cannot enter the target directory.
-    docker
-        .sh(&format!("cp $(command -v docker) {}", dir.path().display()))
-        .unwrap();
+    docker.sh(&format!("cp $(command -v docker) {}", dir.path().display())).unwrap();
     let name_for = |gid: u32| {
         let mut command = std::process::Command::new(dir.path().join("docker"));
-        command
-            .env_clear()
-            .env("HOME", dir.path())
-            .uid(4000)
-            .gid(gid);
+        command.env_clear().env("HOME", dir.path()).uid(4000).gid(gid);
         command.arg(format!("--host=unix://{}", socket.display()));
-        let output = command
-            .args(["info", "--format={{.Name}}"])
-            .output()
-            .unwrap();
+        let output = command.args(["info", "--format={{.Name}}"]).output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     // The second daemon has not taken the socket, and leaves it when it stops.

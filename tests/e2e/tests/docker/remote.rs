@@ -36,10 +36,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     create_client(manager, &docker, "operator", "operator").unwrap();
     create_client(manager, &docker, "reader", "reader").unwrap();
     let again = create_client(manager, &docker, "reader", "reader").unwrap_err();
-    assert!(
-        again.to_string().contains("ca.pem already exists"),
-        "{again}"
-    );
+    assert!(again.to_string().contains("ca.pem already exists"), "{again}");
     let mode = docker.sh("stat -c %a operator operator/key.pem").unwrap();
     assert_eq!(mode, "700\n600\n");
 
@@ -88,11 +85,7 @@ fn refusals(node: &Node, docker: &Docker) {
     for (client, command, words) in [
         (&reader, "service rm web", "a remote reader may not call"),
         (&reader, "swarm unlock-key", "a remote reader may not call"),
-        (
-            &operator,
-            "swarm leave -f",
-            "a remote operator may not call",
-        ),
+        (&operator, "swarm leave -f", "a remote operator may not call"),
         (&remote(node, "node"), "node ls", "a manager may not call"),
         // The client sees the alert, or that the connection is closed.
         (&remote(node, "none"), "node ls", ""),
@@ -117,18 +110,11 @@ fn containers(node: &Node, docker: &Docker) {
     let (_, error) = docker.fails(&format!("{reader} logs own")).unwrap();
     assert!(error.contains("No such container"), "{error}");
     let events = |client: &str| {
-        docker
-            .sh(&format!(
-                "{client} events --since 1h --until $(date +%s.%N)"
-            ))
-            .unwrap()
+        docker.sh(&format!("{client} events --since 1h --until $(date +%s.%N)")).unwrap()
     };
     assert!(events(&operator).contains("name=own"));
     let events = events(&reader);
-    assert!(
-        events.contains("name=web") && !events.contains("name=own"),
-        "{events}"
-    );
+    assert!(events.contains("name=web") && !events.contains("name=own"), "{events}");
 }
 
 /// The certificate of the server has the names of the machine, and no others.

@@ -29,10 +29,7 @@ fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
         let found = SUBNETS.iter().find_map(|one| task.address_in(one).ok());
         found.unwrap_or_else(|| panic!("{} is on the network", task.name))
     };
-    tasks
-        .iter()
-        .map(|task| (task.task.clone(), address(task)))
-        .collect()
+    tasks.iter().map(|task| (task.task.clone(), address(task))).collect()
 }
 
 #[test]
@@ -46,14 +43,11 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     demo.wait_nodes_ready(3).unwrap();
     demo.load_images().unwrap();
     let leader = demo.leader().unwrap();
-    let create = format!(
-        "network create -d overlay --subnet {} --subnet {} tight",
-        SUBNETS[0], SUBNETS[1]
-    );
+    let create =
+        format!("network create -d overlay --subnet {} --subnet {} tight", SUBNETS[0], SUBNETS[1]);
     lab.node(0).run(&create);
     // Nine addresses: those of the tasks and the virtual IP.
-    lab.node(0)
-        .run("service create -d --name wide --network tight --replicas 8 web:1");
+    lab.node(0).run("service create -d --name wide --network tight --replicas 8 web:1");
     let tasks = Probe::of_service(&lab, 0, "wide", 8).unwrap();
     let placed = addresses(&tasks);
     for subnet in ["10.61.", "10.62."] {
@@ -62,22 +56,16 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
         assert!(there > 0, "no task is in {subnet}: {placed:?}");
     }
     all_are_connected(&tasks, &placed);
-    assert_eq!(
-        free(&lab, 0).iter().sum::<u64>(),
-        1,
-        "nine of ten addresses are allocated"
-    );
+    assert_eq!(free(&lab, 0).iter().sum::<u64>(), 1, "nine of ten addresses are allocated");
 
     // The virtual IP of the next service takes the last address.
-    lab.node(0)
-        .run("service create -d --name late --network tight --replicas 2 web:1");
+    lab.node(0).run("service create -d --name late --network tight --replicas 2 web:1");
     reports_exhaustion(&lab);
 
     // The new leader continues with the allocations of the old one.
     let manager = (leader + 1) % 3;
     // (Demote instead of power off: tasks of a lost node keep their addresses.)
-    lab.node(manager)
-        .run(&format!("node demote n{}", leader + 1));
+    lab.node(manager).run(&format!("node demote n{}", leader + 1));
     wait_for_new_leader(&lab, manager, lab.node(leader).name());
     // Two addresses are released.
     lab.node(manager).run("service scale -d wide=6");
@@ -88,10 +76,7 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     assert_eq!(distinct.len(), 8, "{late:?} {wide:?}");
     for (task, address) in &wide {
         let before = placed.get(task);
-        assert!(
-            before.is_none_or(|it| it == address),
-            "{task} kept its address"
-        );
+        assert!(before.is_none_or(|it| it == address), "{task} kept its address");
     }
 }
 
@@ -118,13 +103,11 @@ fn reports_exhaustion(lab: &Lab) {
             !line.starts_with("Running") && line.contains("network tight has no free address")
         };
         let lines: Vec<&str> = seen.lines().collect();
-        Ok(
-            if lines.len() == 2 && lines.iter().all(|line| reports(line)) {
-                Ok(())
-            } else {
-                Err(seen)
-            },
-        )
+        Ok(if lines.len() == 2 && lines.iter().all(|line| reports(line)) {
+            Ok(())
+        } else {
+            Err(seen)
+        })
     })
     .unwrap();
     let network = node.ctl_json(&["network", "inspect", "tight"]).unwrap();
@@ -146,9 +129,7 @@ fn wait_for_new_leader(lab: &Lab, manager: usize, previous: &str) {
 fn start(lab: &mut Lab, nodes: usize, init: &[&str]) {
     lab.form_swarm_with(1, nodes - 1, init).unwrap();
     let mut silent = Silent;
-    Demo::new(lab, &mut silent, None)
-        .wait_nodes_ready(nodes)
-        .unwrap();
+    Demo::new(lab, &mut silent, None).wait_nodes_ready(nodes).unwrap();
     lab.load_example("1").unwrap();
 }
 
@@ -242,11 +223,7 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
         harness::run(ip.args(["address", "add", "10.50.0.77/24", "dev", "eth0"])).unwrap();
         let moved = wait_for("the ingress network to move", || {
             let found = subnets();
-            Ok(if found.contains("10.50.0.0/24") {
-                Err(found)
-            } else {
-                Ok(())
-            })
+            Ok(if found.contains("10.50.0.0/24") { Err(found) } else { Ok(()) })
         });
         is_over.store(true, Ordering::Relaxed);
         client.join().unwrap();

@@ -31,9 +31,7 @@ fn reaches(node: &Node, container: &str, name: &str, address: &str) {
 fn misses(node: &Node, container: &str, name: &str) {
     let look_up = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
     wait_for(&format!("{name} to be unknown"), || {
-        let unknown = node
-            .ctl(&look_up)
-            .is_err_and(|it| it.to_string().contains("bad address"));
+        let unknown = node.ctl(&look_up).is_err_and(|it| it.to_string().contains("bad address"));
         Ok(unknown.then_some(()).ok_or("it is known".to_owned()))
     })
     .unwrap();
@@ -57,14 +55,8 @@ fn local_containers_use_attachable_networks() {
 
     // Refused with a reason, and nothing remains.
     let run = "run --rm --network";
-    worker.refuses(
-        &format!("{run} closed busybox:1"),
-        "closed is not attachable",
-    );
-    worker.refuses(
-        &format!("{run} nowhere busybox:1"),
-        "network nowhere not found",
-    );
+    worker.refuses(&format!("{run} closed busybox:1"), "closed is not attachable");
+    worker.refuses(&format!("{run} nowhere busybox:1"), "network nowhere not found");
     let taken = format!("{run} front --ip 10.60.0.77 busybox:1");
     worker.refuses(&taken, "10.60.0.77 on network front is in use");
     manager.refuses("exec tool true", "No such container");
@@ -72,9 +64,7 @@ fn local_containers_use_attachable_networks() {
     // While they run, on both kinds of nodes.
     for (node, address) in [(manager, "10.60.0.88"), (worker, "10.60.0.89")] {
         node.run("run -d --name later busybox:1");
-        node.run(&format!(
-            "network connect --ip {address} --alias late front later"
-        ));
+        node.run(&format!("network connect --ip {address} --alias late front later"));
         reaches(worker, "tool", "late", address);
         node.run("network disconnect front later");
         misses(worker, "tool", "late");
@@ -93,10 +83,7 @@ fn local_containers_use_attachable_networks() {
     assert!(refused.text().contains("in use by"), "{}", refused.text());
     let left = worker.ctl_command(&["leave"]).output().unwrap();
     let notes = String::from_utf8_lossy(&left.stderr);
-    assert!(
-        notes.contains("disconnected from its networks: tool"),
-        "{notes}"
-    );
+    assert!(notes.contains("disconnected from its networks: tool"), "{notes}");
     assert!(worker.run("ps --format {{.Names}}").contains("tool"));
     wait_for("a network without containers", || {
         let removed = manager.ctl(&["network", "rm", "front"]);

@@ -13,15 +13,13 @@ const SUBNETS: [&str; 2] = ["10.61.0.0/24", "10.62.0.0/24"];
 /// Sends this many bytes on each network at the same time.
 fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
     let pairs = SUBNETS.map(|subnet| {
-        let address = wait_for("an address", || {
-            Ok(to.address_in(subnet).map_err(|it| it.to_string()))
-        });
+        let address =
+            wait_for("an address", || Ok(to.address_in(subnet).map_err(|it| it.to_string())));
         let address = SocketAddr::new(address.unwrap(), 0);
         let listener = to.within(|| Ok(TcpListener::bind(address)?)).unwrap();
         let address = listener.local_addr().unwrap();
-        let sender = wait_for("a connection", || {
-            Ok(from.connect(address).map_err(|it| it.to_string()))
-        });
+        let sender =
+            wait_for("a connection", || Ok(from.connect(address).map_err(|it| it.to_string())));
         (sender.unwrap(), listener.accept().unwrap().0)
     });
     let start = Instant::now();
@@ -43,14 +41,10 @@ fn bandwidth_is_limited_on_all_networks_together() {
     let node = lab.node(0);
     lab.load_example("1").unwrap();
     for (name, subnet) in ["one", "two"].into_iter().zip(SUBNETS) {
-        node.run(&format!(
-            "network create -d overlay --attachable --subnet {subnet} {name}"
-        ));
+        node.run(&format!("network create -d overlay --attachable --subnet {subnet} {name}"));
     }
     let limits = "--network-send-bps 512k --network-receive-bps 1m";
-    node.run(&format!(
-        "service create -d --name slow --network one -p 8000:8080 {limits} web:1"
-    ));
+    node.run(&format!("service create -d --name slow --network one -p 8000:8080 {limits} web:1"));
     node.run("service create -d --name free --network one --network two web:1");
     let task = |service| Probe::of_service(&lab, 0, service, 1).unwrap().remove(0);
     let (slow, free) = (task("slow"), task("free"));
@@ -59,15 +53,10 @@ fn bandwidth_is_limited_on_all_networks_together() {
     // One second each, less the first burst.
     for (from, to, bytes) in [(&slow, &free, 256 << 10), (&free, &slow, 512 << 10)] {
         let duration = transfer(from, to, bytes);
-        assert!(
-            duration > Duration::from_millis(900),
-            "{bytes}: {duration:?}"
-        );
+        assert!(duration > Duration::from_millis(900), "{bytes}: {duration:?}");
     }
     wait_for("the published port", || {
-        Ok(lab
-            .fetch(node.address(), 8000, "/")
-            .map_err(|it| it.to_string()))
+        Ok(lab.fetch(node.address(), 8000, "/").map_err(|it| it.to_string()))
     })
     .unwrap();
 
@@ -75,18 +64,9 @@ fn bandwidth_is_limited_on_all_networks_together() {
         .run("run --rm --label swarm.network-send-bps=1m busybox:1 /bin/busybox ls /sys/class/net");
     assert_eq!(harness::words(&links), ["eth0", "lo", "sw-send"]);
     for (line, reason) in [
-        (
-            "run --network host --network-send-bps 1m busybox:1",
-            "own interfaces",
-        ),
-        (
-            "run --label swarm.network-send-bps=fast busybox:1",
-            "must be a size",
-        ),
-        (
-            "service create --network host --network-send-bps 1m web:1",
-            "own interfaces",
-        ),
+        ("run --network host --network-send-bps 1m busybox:1", "own interfaces"),
+        ("run --label swarm.network-send-bps=fast busybox:1", "must be a size"),
+        ("service create --network host --network-send-bps 1m web:1", "own interfaces"),
     ] {
         node.refuses(line, reason);
     }

@@ -34,9 +34,7 @@ fn task(lab: &Lab, service: &str) -> Probe {
 /// Waits until the task has an address in the subnet.
 fn address_in(task: &Probe, subnet: &str) -> IpAddr {
     wait_for("an address on the network", || {
-        Ok(task
-            .address_in(subnet)
-            .map_err(|error| format!("{error:#}")))
+        Ok(task.address_in(subnet).map_err(|error| format!("{error:#}")))
     })
     .unwrap()
 }
@@ -68,34 +66,14 @@ fn refusals(lab: &Lab) {
     refused(lab, "network connect bridge bare.1", "predefined network");
     refused(lab, "network connect nowhere bare.1", "nowhere not found");
     refused(lab, "network connect side missing.1", "missing.1 not found");
-    refused(
-        lab,
-        "network connect side stack.1",
-        "cannot be combined with others",
-    );
+    refused(lab, "network connect side stack.1", "cannot be combined with others");
     let ip = "network connect side bare.1 --ip";
-    refused(
-        lab,
-        &format!("{ip} 10.61.0.9"),
-        "is not in a subnet of network side",
-    );
-    refused(
-        lab,
-        &format!("{ip} 10.60.0.1"),
-        "not an available address of network side",
-    );
+    refused(lab, &format!("{ip} 10.61.0.9"), "is not in a subnet of network side");
+    refused(lab, &format!("{ip} 10.60.0.1"), "not an available address of network side");
     let alias = "network connect side bare.1 --alias a_";
     refused(lab, alias, "must be valid as a DNS name component");
-    refused(
-        lab,
-        "network disconnect side bare.1",
-        "is not connected to network side",
-    );
-    refused(
-        lab,
-        "network disconnect plain on.1",
-        "update the service with",
-    );
+    refused(lab, "network disconnect side bare.1", "is not connected to network side");
+    refused(lab, "network disconnect plain on.1", "update the service with");
 }
 
 #[test]
@@ -103,32 +81,22 @@ fn running_tasks_are_connected_and_disconnected() {
     let Some(lab) = swarm() else {
         return;
     };
-    lab.node(0)
-        .run(&format!("network create --attachable --subnet {SIDE} side"));
-    lab.node(0)
-        .run("network create --subnet 10.61.0.0/24 plain");
+    lab.node(0).run(&format!("network create --attachable --subnet {SIDE} side"));
+    lab.node(0).run("network create --subnet 10.61.0.0/24 plain");
     let create = "service create -d --constraint";
-    lab.node(0)
-        .run(&format!("{create} node.hostname==n1 --name bare web:1"));
+    lab.node(0).run(&format!("{create} node.hostname==n1 --name bare web:1"));
     let on = "--name on --network plain web:1";
     lab.node(0).run(&format!("{create} node.hostname==n2 {on}"));
     let host = "--name stack --network host --env PORT=9999 web:1";
-    lab.node(0)
-        .run(&format!("{create} node.hostname==n1 {host}"));
+    lab.node(0).run(&format!("{create} node.hostname==n1 {host}"));
     let (bare, on) = (task(&lab, "bare"), task(&lab, "on"));
     task(&lab, "stack");
     refusals(&lab);
 
     let container = on.hostname();
-    lab.node(0)
-        .run(&format!("network connect side {container}"));
-    lab.node(0)
-        .run("network connect --alias probe --ip 10.60.0.77 side bare.1");
-    refused(
-        &lab,
-        "network connect side bare.1",
-        "is already connected to network side",
-    );
+    lab.node(0).run(&format!("network connect side {container}"));
+    lab.node(0).run("network connect --alias probe --ip 10.60.0.77 side bare.1");
+    refused(&lab, "network connect side bare.1", "is already connected to network side");
     refused(&lab, "network rm side", "in use by task");
     let (own, other): (IpAddr, _) = ("10.60.0.77".parse().unwrap(), address_in(&on, SIDE));
     assert_eq!(address_in(&bare, SIDE), own);
@@ -145,10 +113,7 @@ fn running_tasks_are_connected_and_disconnected() {
     }
     reaches(&on, own, &bare);
     means(&on, "probe", &[own]);
-    assert_eq!(
-        (bare.pid, on.pid),
-        (task(&lab, "bare").pid, task(&lab, "on").pid)
-    );
+    assert_eq!((bare.pid, on.pid), (task(&lab, "bare").pid, task(&lab, "on").pid));
 
     lab.node(0).run("network disconnect side bare.1");
     wait_for("the interface to be removed", || {
@@ -202,8 +167,7 @@ fn service_dns_settings_are_used() {
         return;
     };
     let server = name_server(&lab).ip();
-    lab.node(0)
-        .run(&format!("network create --subnet {SIDE} plain"));
+    lab.node(0).run(&format!("network create --subnet {SIDE} plain"));
     let names = format!(
         "--dns {server} --dns-search corp.example --dns-option ndots:2 --host db:192.0.2.9"
     );
@@ -218,17 +182,12 @@ fn service_dns_settings_are_used() {
         file("resolv.conf"),
         "nameserver 127.0.0.11\nsearch corp.example\noptions ndots:2\n"
     );
-    assert!(
-        file("hosts").contains("192.0.2.9\tdb\n"),
-        "{}",
-        file("hosts")
-    );
+    assert!(file("hosts").contains("192.0.2.9\tdb\n"), "{}", file("hosts"));
     // A DNS server can run on a network of the container.
     let inner = address_in(&asking, SIDE);
     let socket = asking.within(|| Ok(UdpSocket::bind((inner, 53))?));
     serve_names(socket.unwrap());
-    lab.node(0)
-        .run(&format!("{create} inside --dns {inner} web:1"));
+    lab.node(0).run(&format!("{create} inside --dns {inner} web:1"));
     means(&task(&lab, "inside"), "near.example", &[found]);
     // The restarted daemon uses the same DNS servers.
     lab.node(1).stop_daemon(9).unwrap();
@@ -261,10 +220,7 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     let publish = "--publish target=8080,mode=host web:1";
     lab.node(0).run(&format!("{create} chosen {publish}"));
     let shown = listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
-    let port = shown
-        .split("*:")
-        .nth(1)
-        .and_then(|rest| rest.split("->").next());
+    let port = shown.split("*:").nth(1).and_then(|rest| rest.split("->").next());
     let port: u16 = port.unwrap().parse().unwrap();
     let page = wait_for("a page at the port", || {
         let page = lab.fetch(lab.node(0).address(), port, "/");
@@ -279,8 +235,5 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     lab.node(0).run(&format!("{create} second {publish}"));
     let columns = "{{.CurrentState}} {{.Error}}";
     let rejected = listed(&lab, "second", columns, "Rejected");
-    assert!(
-        rejected.contains("port 9999/tcp of this node is in use by web (pid"),
-        "{rejected}"
-    );
+    assert!(rejected.contains("port 9999/tcp of this node is in use by web (pid"), "{rejected}");
 }

@@ -17,11 +17,7 @@ const PORT: u16 = 8099;
 
 #[track_caller]
 fn ip(node: &Node, args: &[&str]) -> String {
-    let output = Command::new("ip")
-        .args(["-n", node.namespace()])
-        .args(args)
-        .output()
-        .unwrap();
+    let output = Command::new("ip").args(["-n", node.namespace()]).args(args).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "ip {args:?}: {stderr}");
     String::from_utf8(output.stdout).unwrap()
@@ -31,12 +27,7 @@ fn ip(node: &Node, args: &[&str]) -> String {
 fn lay_wire(lab: &Lab) {
     let (one, two) = (lab.node(0), lab.node(1));
     let there = two.namespace();
-    ip(
-        one,
-        &[
-            "link", "add", "data0", "type", "veth", "peer", "data0", "netns", there,
-        ],
-    );
+    ip(one, &["link", "add", "data0", "type", "veth", "peer", "data0", "netns", there]);
     for (number, node) in [(1, one), (2, two)] {
         let addresses = [format!("10.88.0.{number}/24"), format!("fd88::{number}/64")];
         for address in &addresses {
@@ -67,8 +58,7 @@ fn form(lab: &Lab) {
     let token = one.ctl(&["join-token", "-q", "worker"]).unwrap();
     let join = ["join", "--token", token.trim(), "--data-path-addr"];
     refused(two, &[&join[..], &["0.0.0.0", &address]].concat(), "reach");
-    two.ctl(&[&join[..], &["10.88.0.2", &address]].concat())
-        .unwrap();
+    two.ctl(&[&join[..], &["10.88.0.2", &address]].concat()).unwrap();
 }
 
 fn data_path_of(lab: &Lab, name: &str) -> String {
@@ -111,35 +101,24 @@ fn container_traffic_uses_the_data_path_address() {
         let tunnels = ip(node, &["-d", "link", "show", "type", "vxlan"]);
         let own = format!("local 10.88.0.{number} ");
         let locals = tunnels.matches(" local ").count();
-        assert!(
-            locals > 0 && tunnels.matches(&own).count() == locals,
-            "{tunnels}"
-        );
+        assert!(locals > 0 && tunnels.matches(&own).count() == locals, "{tunnels}");
     }
 
     // Managers and agents still communicate over the other network.
     ip(lab.node(0), &["link", "set", "data0", "down"]);
-    wait_for("the page to be unreachable", || {
-        Ok(fetch_through_first(&lab).map_or(Ok(()), Err))
-    })
-    .unwrap();
+    wait_for("the page to be unreachable", || Ok(fetch_through_first(&lab).map_or(Ok(()), Err)))
+        .unwrap();
     let nodes = lab.node(0).ctl(&["node", "ls"]).unwrap();
     assert_eq!(nodes.matches("Ready").count(), 2, "{nodes}");
     ip(lab.node(0), &["link", "set", "data0", "up"]);
-    wait_for("the page to be available again", || {
-        Ok(fetch_through_first(&lab))
-    })
-    .unwrap();
+    wait_for("the page to be available again", || Ok(fetch_through_first(&lab))).unwrap();
 
     // The setting survives a restart of the daemon.
     lab.node(1).stop_daemon(15).unwrap();
     lab.node(1).start_daemon().unwrap();
     let demo = Demo::new(&mut lab, &mut silent, None);
     demo.wait_nodes_ready(2).unwrap();
-    wait_for("the page to be available again", || {
-        Ok(fetch_through_first(&lab))
-    })
-    .unwrap();
+    wait_for("the page to be available again", || Ok(fetch_through_first(&lab))).unwrap();
     assert_eq!(data_path_of(&lab, "n2"), r#"["10.88.0.2"]"#);
 }
 
@@ -147,11 +126,8 @@ fn container_traffic_uses_the_data_path_address() {
 /// cross them, and only the router changes the host's routes.
 #[test]
 fn nodes_do_not_route_and_ignore_router_advertisements() {
-    let host = HostOptions {
-        ipv6_autoconf: true,
-        second_interface: true,
-        ..HostOptions::default()
-    };
+    let host =
+        HostOptions { ipv6_autoconf: true, second_interface: true, ..HostOptions::default() };
     let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
         return;
     };
@@ -165,8 +141,7 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
     node.run(create);
     let publish = format!("{PORT}:{WEB_PORT}");
     let create = ["service", "create", "--name", "web", "--network", "front"];
-    node.ctl(&[&create[..], &["-p", &publish, "web:1"]].concat())
-        .unwrap();
+    node.ctl(&[&create[..], &["-p", &publish, "web:1"]].concat()).unwrap();
     let task = &Probe::of_service(&lab, 0, "web", 1).unwrap()[0];
 
     let listener = lab.in_private(|| Ok(TcpListener::bind(("::", PORT))?));

@@ -56,10 +56,8 @@ fn answering(lab: &Lab, port: u16) -> Result<BTreeSet<String>> {
 /// Waits until exactly the tasks on these nodes respond and no request fails.
 #[track_caller]
 fn settled_on(lab: &Lab, port: u16, nodes: &[usize]) {
-    let expected: BTreeSet<String> = nodes
-        .iter()
-        .map(|node| lab.node(*node).name().to_owned())
-        .collect();
+    let expected: BTreeSet<String> =
+        nodes.iter().map(|node| lab.node(*node).name().to_owned()).collect();
     settled(&format!("responses of {expected:?}"), || {
         for _ in 0..2 {
             let found = answering(lab, port)?;

@@ -36,24 +36,10 @@ fn form(lab: &mut Lab, init: &[&str]) -> Result<()> {
 /// Creates a network with one task per node.
 fn spread(lab: &Lab, network: &str, subnet: &str, options: &[&str]) -> Result<Vec<Probe>> {
     let create = ["network", "create", "-d", "overlay", "--subnet", subnet];
+    lab.node(0).ctl(&[&create[..], options, &[network]].concat())?;
+    let service = ["service", "create", "-d", "--mode", "global", "--restart-delay", "0s"];
     lab.node(0)
-        .ctl(&[&create[..], options, &[network]].concat())?;
-    let service = [
-        "service",
-        "create",
-        "-d",
-        "--mode",
-        "global",
-        "--restart-delay",
-        "0s",
-    ];
-    lab.node(0).ctl(
-        &[
-            &service[..],
-            &["--name", network, "--network", network, "web:1"],
-        ]
-        .concat(),
-    )?;
+        .ctl(&[&service[..], &["--name", network, "--network", network, "web:1"]].concat())?;
     Probe::of_service(lab, 0, network, NODES)
 }
 
@@ -83,10 +69,7 @@ fn exchange(from: &Probe, to: &Probe, subnet: &str, text: &str) -> Result<()> {
     server.send_to(text.as_bytes(), sender)?;
     let length =
         uninterrupted(|| client.recv(&mut received)).context("waiting for a datagram back")?;
-    ensure!(
-        &received[..length] == text.as_bytes(),
-        "another datagram back"
-    );
+    ensure!(&received[..length] == text.as_bytes(), "another datagram back");
 
     let mut stream = Stream::open(from, to, to_address)?;
     stream.echo(text)
@@ -114,13 +97,9 @@ impl Stream {
     fn echo(&mut self, text: &str) -> Result<()> {
         let mut received = vec![0; text.len()];
         self.near.write_all(text.as_bytes())?;
-        self.far
-            .read_exact(&mut received)
-            .context("waiting for the data")?;
+        self.far.read_exact(&mut received).context("waiting for the data")?;
         self.far.write_all(&received)?;
-        self.near
-            .read_exact(&mut received)
-            .context("waiting for the data back")?;
+        self.near.read_exact(&mut received).context("waiting for the data back")?;
         ensure!(received == text.as_bytes(), "received different data");
         Ok(())
     }
@@ -150,29 +129,19 @@ fn keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
     let shown = lab.node(0).ctl_json(&["node", "inspect", node.name()])?;
     let keys = shown[0]["Description"]["WireGuardKeys"].as_array();
     let keys = keys.with_context(|| shown.to_string())?;
-    Ok(keys
-        .iter()
-        .filter_map(|key| Some(key.as_str()?.to_owned()))
-        .collect())
+    Ok(keys.iter().filter_map(|key| Some(key.as_str()?.to_owned())).collect())
 }
 
 fn kill_datapath(node: &Node) -> Result<()> {
     let pids = node.pids_of("swarm-datapath")?;
-    ensure!(
-        pids.len() == 1,
-        "datapath processes on {}: {pids:?}",
-        node.name()
-    );
+    ensure!(pids.len() == 1, "datapath processes on {}: {pids:?}", node.name());
     node.signal(pids[0], 9)
 }
 
 /// Fields of a capture file from `tshark`; `None` with a message if it is not installed.
 fn tshark(file: &Path, filter: &str, fields: &[&str]) -> Option<Vec<String>> {
     let mut command = Command::new("tshark");
-    command
-        .args(["-n", "-r"])
-        .arg(file)
-        .args(["-Y", filter, "-T", "fields"]);
+    command.args(["-n", "-r"]).arg(file).args(["-Y", filter, "-T", "fields"]);
     for field in fields {
         command.args(["-e", field]);
     }
@@ -214,9 +183,7 @@ fn encrypted_networks_never_send_plaintext() {
     all_exchange(&sealed, SEALED, &secret.repeat(100)).unwrap();
     let address = sealed[1].address_in(SEALED).unwrap();
     let bulk = format!("/bytes/{BULK_BYTES}");
-    let page = sealed[0]
-        .get(SocketAddr::new(address, WEB_PORT), &bulk)
-        .unwrap();
+    let page = sealed[0].get(SocketAddr::new(address, WEB_PORT), &bulk).unwrap();
     assert_eq!(page.len(), BULK_BYTES);
     let at = SocketAddr::new(address, PORT + 1);
     let mut stream = Stream::open(&sealed[0], &sealed[1], at).unwrap();
@@ -246,11 +213,7 @@ fn encrypted_networks_never_send_plaintext() {
     wait_for("another active key", || {
         all_exchange(&sealed, SEALED, &secret).expect("no datagram is lost during key rotation");
         let keys = keys(&lab, lab.node(2))?;
-        Ok(if keys[0] == previous[0] {
-            Err(format!("{keys:?}"))
-        } else {
-            Ok(())
-        })
+        Ok(if keys[0] == previous[0] { Err(format!("{keys:?}")) } else { Ok(()) })
     })
     .unwrap();
     all_exchange(&sealed, SEALED, &secret).unwrap();
@@ -260,12 +223,8 @@ fn encrypted_networks_never_send_plaintext() {
     node.stop_daemon(9).unwrap();
     kill_datapath(node).unwrap();
     wait_for("the tunnel to stop", || {
-        let exchanged = exchange(
-            &sealed[worker],
-            &sealed[usize::from(worker == 0)],
-            SEALED,
-            &secret,
-        );
+        let exchanged =
+            exchange(&sealed[worker], &sealed[usize::from(worker == 0)], SEALED, &secret);
         Ok(exchanged.map_or(Ok(()), |()| Err("the tunnel still works".to_owned())))
     })
     .unwrap();
@@ -309,19 +268,13 @@ fn shows_nothing_sealed(lab: &Lab, capture: &Capture, (secret, known): (&str, &s
         let inner = tshark(&file, &filter, &["ip.src"]).unwrap();
         // Outer and inner source address of each packet.
         assert!(!inner.is_empty(), "{protocol} in VXLAN");
-        assert!(
-            inner.iter().all(|line| line.contains(",10.91.2.")),
-            "{inner:?}"
-        );
+        assert!(inner.iter().all(|line| line.contains(",10.91.2.")), "{inner:?}");
     }
     // Handshake initiations, responses and data. tshark reports no malformed packet.
     let kinds = sorted(tshark(&file, "wg", &["wg.type"]).unwrap());
     assert_eq!(kinds, ["1", "2", "4"]);
     let filter = format!("(udp.port == {WIREGUARD_PORT} && !wg) || (vxlan && _ws.malformed)");
-    assert_eq!(
-        tshark(&file, &filter, &["frame.number"]).unwrap(),
-        [] as [&str; 0]
-    );
+    assert_eq!(tshark(&file, &filter, &["frame.number"]).unwrap(), [] as [&str; 0]);
 }
 
 #[test]
@@ -336,22 +289,11 @@ fn encrypt_all_applies_to_every_network() {
     eventually_exchange(&probes, SEALED, &secret);
     // One task and requests through all nodes use the ingress network.
     let publish = format!("published=8081,target={WEB_PORT}");
-    let create = [
-        "service",
-        "create",
-        "-d",
-        "--name",
-        "public",
-        "--publish",
-        &publish,
-        "web:1",
-    ];
+    let create = ["service", "create", "-d", "--name", "public", "--publish", &publish, "web:1"];
     lab.node(0).ctl(&create).unwrap();
     for node in lab.nodes() {
         wait_for("a response from every node", || {
-            Ok(lab
-                .fetch(node.address(), 8081, "/")
-                .map_err(|error| format!("{error:#}")))
+            Ok(lab.fetch(node.address(), 8081, "/").map_err(|error| format!("{error:#}")))
         })
         .unwrap();
     }
@@ -369,27 +311,18 @@ fn encrypt_all_applies_to_every_network() {
 
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
     let carried = capture.senders(WIREGUARD_PORT, |_| true);
-    assert_eq!(
-        carried.into_iter().map(IpAddr::V4).collect::<Vec<_>>(),
-        nodes
-    );
+    assert_eq!(carried.into_iter().map(IpAddr::V4).collect::<Vec<_>>(), nodes);
     assert_eq!(capture.senders(VXLAN_PORT, |_| true), [] as [Ipv4Addr; 0]);
     assert_eq!(capture.holding(&secret), 0);
 
     // The tunnels are removed with the network's last task.
-    lab.node(0)
-        .ctl(&["service", "rm", "plain", "public"])
-        .unwrap();
+    lab.node(0).ctl(&["service", "rm", "plain", "public"]).unwrap();
     for node in lab.nodes() {
         wait_for("all tunnels to be removed", || {
             let links = ["-n", node.namespace(), "-o", "link"];
             let links = Command::new("ip").args(links).output()?.stdout;
             let links = String::from_utf8_lossy(&links).into_owned();
-            Ok(if links.contains(" sw-t") {
-                Err(links)
-            } else {
-                Ok(())
-            })
+            Ok(if links.contains(" sw-t") { Err(links) } else { Ok(()) })
         })
         .unwrap();
     }

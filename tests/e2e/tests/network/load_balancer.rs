@@ -44,10 +44,7 @@ fn manager_advertises_a_load_balancer() {
     let init = format!("init --advertise-addr {}", balancer.ip());
     manager.refuses(&init, "add --data-path-addr");
     let printed = manager.run(&format!("{init} --data-path-addr {}", manager.address()));
-    let join = printed
-        .lines()
-        .find_map(|it| it.trim().strip_prefix("swarmctl "))
-        .unwrap();
+    let join = printed.lines().find_map(|it| it.trim().strip_prefix("swarmctl ")).unwrap();
     assert!(join.ends_with(&balancer.to_string()), "{join}");
     worker.run(join);
     for node in [manager, worker] {

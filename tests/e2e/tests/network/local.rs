@@ -31,9 +31,7 @@ fn machine() -> Option<Lab> {
 /// Starts a container with a shell command.
 fn run(node: &Node, options: &str, command: &str) {
     let words = ["run", "-d"].into_iter().chain(options.split_whitespace());
-    let words: Vec<&str> = words
-        .chain(["busybox:1", BUSYBOX, "sh", "-c", command])
-        .collect();
+    let words: Vec<&str> = words.chain(["busybox:1", BUSYBOX, "sh", "-c", command]).collect();
     node.ctl(&words).unwrap();
 }
 
@@ -126,19 +124,14 @@ fn keeps_port(lab: &Lab) {
     let create: Vec<&str> = create.split(' ').collect();
     let created = node.ctl_command(&create).output().unwrap();
     let warning = String::from_utf8_lossy(&created.stderr);
-    assert!(
-        warning.contains("8090/tcp reach container shop"),
-        "{warning}"
-    );
+    assert!(warning.contains("8090/tcp reach container shop"), "{warning}");
     let findings = wait_for("the finding", || {
         let output = node.ctl_command(&["doctor"]).output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok(
-            match text.contains("reach container shop on this node, and not service mesh") {
-                true => Ok(()),
-                false => Err(text),
-            },
-        )
+        Ok(match text.contains("reach container shop on this node, and not service mesh") {
+            true => Ok(()),
+            false => Err(text),
+        })
     });
     findings.unwrap();
     node.run("restart -t 0 shop");

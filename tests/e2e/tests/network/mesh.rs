@@ -32,9 +32,7 @@ fn create(lab: &mut Lab, name: &str, replicas: &str, flags: &str) {
     );
     lab.node(0).run(&line);
     let mut silent = Silent;
-    Demo::new(lab, &mut silent, None)
-        .wait_replicas(name, replicas)
-        .unwrap();
+    Demo::new(lab, &mut silent, None).wait_replicas(name, replicas).unwrap();
 }
 
 fn remove(lab: &Lab, names: &[&str]) {
@@ -89,9 +87,7 @@ fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
             // Round robin per node; the limits are half and twice the share.
             let share = CALLS / tasks;
             let fair = here.len() == tasks
-                && here
-                    .values()
-                    .all(|count| (share / 2..=share * 2).contains(count));
+                && here.values().all(|count| (share / 2..=share * 2).contains(count));
             assert!(fair, "at {at}: {here:?}");
         }
     }
@@ -217,10 +213,7 @@ fn refused(node: &Node, line: &str, expected: &[&str]) {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{line} is accepted");
     for word in expected {
-        assert!(
-            errors.contains(word),
-            "{line} should mention {word:?}: {errors}"
-        );
+        assert!(errors.contains(word), "{line} should mention {word:?}: {errors}");
     }
 }
 
@@ -232,16 +225,9 @@ fn a_range_and_refusals(lab: &mut Lab) {
     let node = lab.node(0);
     let taken = ["8101/tcp", "service range"];
     refused(node, "service create -d --publish 8101:80 web:1", &taken);
-    refused(
-        node,
-        "service create -d --publish mode=host,published=8101,target=80 web:1",
-        &taken,
-    );
-    for (port, purpose) in [
-        ("2377", "managers"),
-        ("7946", "gossip"),
-        ("4789", "overlay networks"),
-    ] {
+    refused(node, "service create -d --publish mode=host,published=8101,target=80 web:1", &taken);
+    for (port, purpose) in [("2377", "managers"), ("7946", "gossip"), ("4789", "overlay networks")]
+    {
         let protocol = if port == "2377" { "tcp" } else { "udp" };
         let line = format!("service create -d --publish {port}:80/{protocol} web:1");
         refused(node, &line, &["reserved for", purpose]);
@@ -286,10 +272,7 @@ fn addresses_and_interfaces(lab: &mut Lab) {
             lab.node(node).inside(|| calls::whoami(loopback(8113)))
         });
     }
-    let whoami = lab
-        .node(2)
-        .inside(|| calls::whoami(at(lab, 0, 8110)))
-        .unwrap();
+    let whoami = lab.node(2).inside(|| calls::whoami(at(lab, 0, 8110))).unwrap();
     assert_eq!(whoami.client, lab.node(2).address());
     remove(lab, &["bound", "limited", "elsewhere", "local"]);
 }
@@ -303,10 +286,7 @@ fn ports_of_one_node(lab: &mut Lab) {
     for node in [1, 2] {
         let name = lab.node(node).name().to_owned();
         settled_at(lab, at(lab, node, 8120), 1);
-        for (at, client) in [
-            (at(lab, node, 8120), client),
-            (at_v6(lab, node, 8120), client_v6),
-        ] {
+        for (at, client) in [(at(lab, node, 8120), client), (at_v6(lab, node, 8120), client_v6)] {
             for call in [calls::whoami as Call, calls::whoami_by_udp] {
                 let whoami = lab.outside(|| call(at));
                 let whoami = whoami.with_context(|| at.to_string()).unwrap();
@@ -396,12 +376,7 @@ fn outer_address(node: &Node, pid: u32) -> IpAddr {
 fn nearest_and_faithful(lab: &mut Lab) {
     let flags = "--mode global --publish published=8130,target=8080,prefer-local";
     create(lab, "near", "3/3", flags);
-    create(
-        lab,
-        "faithful",
-        "4/4",
-        "--replicas 4 --affinity source-ip --publish 8131:8080",
-    );
+    create(lab, "faithful", "4/4", "--replicas 4 --affinity source-ip --publish 8131:8080");
     for node in 0..3 {
         let name = format!("{}/", lab.node(node).name());
         for at in [at(lab, node, 8130), at_v6(lab, node, 8130)] {
@@ -454,10 +429,7 @@ fn large_transfers_work_across_different_mtus() {
             let body = calls::Conversation::with(at)?.last(&get)?;
             ensure!(body.len() == BULK_BYTES, "{} bytes of {at}", body.len());
             let response = calls::Conversation::with(at)?.put(&vec![b'.'; BULK_BYTES])?;
-            ensure!(
-                response.contains(&format!(" {BULK_BYTES} ")),
-                "{response} of {at}"
-            );
+            ensure!(response.contains(&format!(" {BULK_BYTES} ")), "{response} of {at}");
         }
         Ok(())
     };
@@ -468,14 +440,8 @@ fn large_transfers_work_across_different_mtus() {
             outside.with_context(|| at.to_string()).unwrap();
         }
     }
-    let service = lab
-        .node(0)
-        .ctl_json(&["service", "inspect", "web"])
-        .unwrap();
-    let network = lab
-        .node(0)
-        .ctl_json(&["network", "inspect", "inner"])
-        .unwrap();
+    let service = lab.node(0).ctl_json(&["service", "inspect", "web"]).unwrap();
+    let network = lab.node(0).ctl_json(&["network", "inspect", "inner"]).unwrap();
     let addresses = service[0]["Endpoint"]["VirtualIPs"].as_array().unwrap();
     let is_inner = |address: &&serde_json::Value| address["NetworkID"] == network[0]["Id"];
     let address = addresses.iter().find(is_inner).unwrap();

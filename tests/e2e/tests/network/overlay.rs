@@ -58,22 +58,12 @@ fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
     for by_datagram in [false, true] {
         let mut answered = BTreeSet::new();
         wait_for("all tasks to respond", || {
-            let whoami = if by_datagram {
-                task.whoami_udp(at(address))?
-            } else {
-                task.whoami(at(address))?
-            };
+            let whoami =
+                if by_datagram { task.whoami_udp(at(address))? } else { task.whoami(at(address))? };
             answered.insert(whoami["host"].clone());
             let all = answered.clone();
-            ensure!(
-                all.is_subset(&wanted),
-                "{all:?} respond instead of {wanted:?}"
-            );
-            Ok(if all == wanted {
-                Ok(())
-            } else {
-                Err(format!("{all:?} responded of {wanted:?}"))
-            })
+            ensure!(all.is_subset(&wanted), "{all:?} respond instead of {wanted:?}");
+            Ok(if all == wanted { Ok(()) } else { Err(format!("{all:?} responded of {wanted:?}")) })
         })
         .unwrap();
     }
@@ -82,11 +72,7 @@ fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
 /// Checks that an address is unreachable: the connection is refused or times out.
 fn is_unreachable(task: &Probe, address: IpAddr) {
     let response = task.whoami(at(address));
-    assert!(
-        response.is_err(),
-        "{} reaches {address}: {response:?}",
-        task.name
-    );
+    assert!(response.is_err(), "{} reaches {address}: {response:?}", task.name);
 }
 
 #[test]
@@ -95,22 +81,16 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     let Some(lab) = swarm(1, 2) else {
         return;
     };
-    lab.node(0)
-        .run("network create -d overlay --subnet 10.50.0.0/24 front");
-    lab.node(0)
-        .run("network create -d overlay --subnet 10.51.0.0/24 back");
+    lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 front");
+    lab.node(0).run("network create -d overlay --subnet 10.51.0.0/24 back");
     let create = "service create -d --replicas-max-per-node 1";
-    lab.node(0).run(&format!(
-        "{create} --name a --replicas 3 --network front web:1"
-    ));
+    lab.node(0).run(&format!("{create} --name a --replicas 3 --network front web:1"));
     let aliased = "--network name=front,alias=www,alias=site";
-    lab.node(0)
-        .run(&format!("{create} --name b --replicas 2 {aliased} web:1"));
+    lab.node(0).run(&format!("{create} --name b --replicas 2 {aliased} web:1"));
     let rr = "--replicas 3 --network front --endpoint-mode dnsrr";
     lab.node(0).run(&format!("{create} --name rr {rr} web:1"));
     let named = "--hostname other-{{.Task.Slot}} --network back";
-    lab.node(0)
-        .run(&format!("{create} --name other --replicas 3 {named} web:1"));
+    lab.node(0).run(&format!("{create} --name other --replicas 3 {named} web:1"));
     let (a, b) = (tasks(&lab, "a", 3), tasks(&lab, "b", 2));
     let (rr, other) = (tasks(&lab, "rr", 3), tasks(&lab, "other", 3));
     let nodes: BTreeSet<usize> = a.iter().map(|task| task.node).collect();
@@ -214,10 +194,7 @@ fn services_use_ipv4_and_ipv6() {
     let (a, b) = (tasks(&lab, "a", 2), tasks(&lab, "b", 2));
     for task in &a {
         let vips = task.addresses_of("b").unwrap();
-        assert!(
-            vips.len() == 2 && vips[0].is_ipv4() && vips[1].is_ipv6(),
-            "{vips:?}"
-        );
+        assert!(vips.len() == 2 && vips[0].is_ipv4() && vips[1].is_ipv6(), "{vips:?}");
         let mut all: Vec<IpAddr> = SUBNETS.iter().flat_map(|of| addresses(&b, of)).collect();
         all.sort();
         leads_to(task, "tasks.b", &all);
@@ -227,10 +204,7 @@ fn services_use_ipv4_and_ipv6() {
             for one in &b {
                 let whoami = task.whoami(at(one.address_in(subnet).unwrap())).unwrap();
                 assert_eq!(whoami["host"], one.hostname());
-                assert_eq!(
-                    whoami["client"],
-                    task.address_in(subnet).unwrap().to_string()
-                );
+                assert_eq!(whoami["client"], task.address_in(subnet).unwrap().to_string());
             }
         }
     }
@@ -248,8 +222,7 @@ fn killed_daemons_leave_no_network_resources() {
     for round in 0..short_or_long(2, 6) {
         lab.node(0).run("network create -d overlay --ipv6 net");
         let create = "service create -d --name web --restart-delay 0s --network net";
-        lab.node(0)
-            .run(&format!("{create} -p 8081:8080 --replicas 4 web:1"));
+        lab.node(0).run(&format!("{create} -p 8081:8080 --replicas 4 web:1"));
         let victim = lab.node(random.below(2));
         // Restart at any point between assignment and running task.
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
@@ -288,14 +261,11 @@ fn nothing_is_left(lab: &Lab) {
 }
 
 fn is_clean(node: &Node) {
-    eventually(
-        &format!("{} to have no network resources", node.name()),
-        || {
-            let left = left(node)?;
-            ensure!(left.is_empty(), "{left:?}");
-            Ok(true)
-        },
-    )
+    eventually(&format!("{} to have no network resources", node.name()), || {
+        let left = left(node)?;
+        ensure!(left.is_empty(), "{left:?}");
+        Ok(true)
+    })
     .unwrap();
 }
 

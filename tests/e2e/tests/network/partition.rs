@@ -74,10 +74,7 @@ mod slow {
             changes += taken;
             let healing = Instant::now();
             whole(&lab).unwrap_or_else(|error| {
-                panic!(
-                    "round {round}, seed {seed}, {name} for {:?}: {error:#}",
-                    healing - began
-                )
+                panic!("round {round}, seed {seed}, {name} for {:?}: {error:#}", healing - began)
             });
             println!(
                 "round {round}: {name}: {taken} changes, partitioned for {:?}, converged after {:?}",
@@ -102,9 +99,7 @@ fn splits() -> Vec<[usize; NODES]> {
         });
         all = longer.collect();
     }
-    let split = all
-        .into_iter()
-        .filter(|groups| groups.iter().any(|group| *group > 0));
+    let split = all.into_iter().filter(|groups| groups.iter().any(|group| *group > 0));
     split.map(|groups| groups.try_into().unwrap()).collect()
 }
 
@@ -135,19 +130,13 @@ fn begin(lab: &Lab) {
     // With faster failure detection, short partitions also move tasks.
     ctl("update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms");
     for (name, subnet) in NETWORKS {
-        ctl(&format!(
-            "network create -d overlay --subnet {subnet} {name}"
-        ));
+        ctl(&format!("network create -d overlay --subnet {subnet} {name}"));
     }
     ctl("service create -d --name all --mode global --restart-delay 0s --network front web:1");
-    ctl(
-        "service create -d --name both --replicas 2 --restart-delay 0s --network front \
-         --network back web:1",
-    );
-    ctl(
-        "service create -d --name turn --replicas 3 --restart-delay 0s --network back \
-         --endpoint-mode dnsrr web:1",
-    );
+    ctl("service create -d --name both --replicas 2 --restart-delay 0s --network front \
+         --network back web:1");
+    ctl("service create -d --name turn --replicas 3 --restart-delay 0s --network back \
+         --endpoint-mode dnsrr web:1");
 }
 
 /// Cuts connections, changes services on any side, and restores the connections. Sometimes kills a
@@ -203,10 +192,7 @@ fn change_something(lab: &Lab, manager: usize, random: &mut Random) -> bool {
              --update-delay 0s --update-monitor 0s --network {network} web:1"
         ),
         2 => format!("service scale -d {name}={}", random.below(4)),
-        3 => format!(
-            "service update -d --env-add TURN={} {name}",
-            random.below(1000)
-        ),
+        3 => format!("service update -d --env-add TURN={} {name}", random.below(1000)),
         _ => format!("service rm {name}"),
     };
     let words: Vec<&str> = words.split_whitespace().collect();
@@ -220,10 +206,7 @@ fn whole(lab: &Lab) -> Result<()> {
     let run = |words: &[&str]| lab.node(0).ctl(words);
     wait_for("all nodes to be ready", || {
         let nodes = run(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
-        let ready = nodes
-            .lines()
-            .filter(|line| line.ends_with(" Ready"))
-            .count();
+        let ready = nodes.lines().filter(|line| line.ends_with(" Ready")).count();
         Ok(if ready == NODES { Ok(()) } else { Err(nodes) })
     })?;
     wait_for("all services to have their replicas", || {
@@ -237,11 +220,7 @@ fn whole(lab: &Lab) -> Result<()> {
         stale.extend(nodes.iter().filter(is_stale).map(ToString::to_string));
         unchanged = if good { unchanged + 1 } else { 0 };
         // Check twice, to verify that repairs are permanent.
-        Ok(if unchanged == 2 {
-            Ok(())
-        } else {
-            Err(format!("{nodes:?}"))
-        })
+        Ok(if unchanged == 2 { Ok(()) } else { Err(format!("{nodes:?}")) })
     })?;
     ensure!(stale.is_empty(), "managers did not send updates: {stale:?}");
     wait_for("all tasks to reach each other", || {
@@ -309,9 +288,7 @@ fn check_connections(
     subnet: &str,
     probes: &BTreeMap<String, Vec<Probe>>,
 ) -> Result<()> {
-    let id = lab
-        .node(0)
-        .ctl(&["network", "inspect", "--format", "{{.Id}}", network])?;
+    let id = lab.node(0).ctl(&["network", "inspect", "--format", "{{.Id}}", network])?;
     let mut services = Vec::new();
     for (name, tasks) in probes {
         let vip = vip(lab, name, id.trim())?;
@@ -322,11 +299,7 @@ fn check_connections(
             }
         }
         if vip.is_some() || !met.is_empty() {
-            services.push(ServiceTasks {
-                name: name.clone(),
-                vip,
-                tasks: met,
-            });
+            services.push(ServiceTasks { name: name.clone(), vip, tasks: met });
         }
     }
     let on_network = probes.values().flatten();
@@ -347,16 +320,10 @@ fn check_service(one: &Probe, network: &str, service: &ServiceTasks) -> Result<(
     ensure!(found == all, "tasks are {all:?}, DNS returns {found:?}");
     let leads_to = service.vip.map_or_else(|| all.clone(), |vip| vec![vip]);
     let found = one.addresses_of(&name)?;
-    ensure!(
-        found == leads_to,
-        "it has {leads_to:?}, DNS returns {found:?}"
-    );
+    ensure!(found == leads_to, "it has {leads_to:?}, DNS returns {found:?}");
     for (address, host) in &service.tasks {
         let whoami = one.whoami(SocketAddr::new(*address, WEB_PORT))?;
-        ensure!(
-            &whoami["host"] == host,
-            "{address} is {host}, {whoami:?} answers"
-        );
+        ensure!(&whoami["host"] == host, "{address} is {host}, {whoami:?} answers");
     }
     let Some(vip) = service.vip else {
         return Ok(());
@@ -377,10 +344,7 @@ fn vip(lab: &Lab, service: &str, network: &str) -> Result<Option<IpAddr>> {
     let inspect = ["service", "inspect", "--format", "json", service];
     let service = lab.node(0).ctl_json(&inspect)?;
     let vips = service["Endpoint"]["VirtualIPs"].as_array();
-    let vip = vips
-        .into_iter()
-        .flatten()
-        .find(|vip| vip["NetworkID"] == network);
+    let vip = vips.into_iter().flatten().find(|vip| vip["NetworkID"] == network);
     let Some(address) = vip.and_then(|vip| vip["Addr"].as_str()) else {
         return Ok(None);
     };

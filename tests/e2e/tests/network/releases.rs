@@ -19,25 +19,18 @@ const CREATE: &str = "service create -q --name web --publish 8080:8080 --update-
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
     let mut lab = swarm_e2e::lab()?;
     lab.form_swarm(managers, workers).unwrap();
-    Demo::new(&mut lab, &mut Silent, None)
-        .wait_nodes_ready(managers + workers)
-        .unwrap();
+    Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
     lab.load_example("1").unwrap();
     Some(lab)
 }
 
 fn ports(lab: &Lab) -> Vec<SocketAddr> {
-    lab.nodes()
-        .iter()
-        .map(|node| SocketAddr::new(node.address(), 8080))
-        .collect()
+    lab.nodes().iter().map(|node| SocketAddr::new(node.address(), 8080)).collect()
 }
 
 /// The number of new connections that another version than 1 answers.
 fn new_answers(at: SocketAddr, count: usize) -> Result<usize> {
-    (0..count)
-        .map(|_| Ok(usize::from(whoami(at)?.version != "1")))
-        .sum()
+    (0..count).map(|_| Ok(usize::from(whoami(at)?.version != "1"))).sum()
 }
 
 /// Waits until each node sends none, some or all of the connections to the new version.
@@ -52,18 +45,13 @@ fn wait_share(lab: &Lab, percent: usize) {
 }
 
 fn tasks(lab: &Lab, service: &str) -> BTreeSet<String> {
-    let list = lab.node(0).run(&format!(
-        "service ps -q --filter desired-state=running {service}"
-    ));
+    let list = lab.node(0).run(&format!("service ps -q --filter desired-state=running {service}"));
     list.lines().map(str::to_owned).collect()
 }
 
 fn assert_no_loss(load: Load) {
     let outcome = load.stop().unwrap();
-    assert!(
-        outcome.responses > 0 && outcome.lost.is_empty(),
-        "{outcome:#?}"
-    );
+    assert!(outcome.responses > 0 && outcome.lost.is_empty(), "{outcome:#?}");
 }
 
 /// Counts the connections through the published port and the virtual IP on each node.
@@ -86,24 +74,14 @@ fn check_canary(lab: &Lab, clients: &[Probe]) {
         let published = lab.outside(|| new_answers(at, count)).unwrap();
         let inside = client.within(|| new_answers(virtual_ip, count)).unwrap();
         println!("{at}: {published} and {inside} of {count}");
-        assert!(
-            [published, inside]
-                .iter()
-                .all(|new| new.abs_diff(count / 20) <= count / 100)
-        );
+        assert!([published, inside].iter().all(|new| new.abs_diff(count / 20) <= count / 100));
     }
     for (command, expected) in [
         ("service ps web", "(candidate, step 1/1: 5%)"),
         ("service inspect --pretty web", "step 1/1: 5%"),
         ("service history web", "(step 1/1: 5%)"),
-        (
-            "service update --plan --env-add A=1 web",
-            "5% to 1 new beside 3 stable tasks",
-        ),
-        (
-            "events --since 1h --until 0s --filter type=service",
-            "trial.share=5",
-        ),
+        ("service update --plan --env-add A=1 web", "5% to 1 new beside 3 stable tasks"),
+        ("events --since 1h --until 0s --filter type=service", "trial.share=5"),
     ] {
         let output = manager.run(command);
         assert!(output.contains(expected), "{command}: {output}");
@@ -121,13 +99,7 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     lab.load_example("1").unwrap();
     wait_share(&lab, 0);
     let (manager, load) = (lab.node(0), Load::start(&lab, &ports(&lab)));
-    assert_eq!(
-        manager
-            .run("service rebalance --plan")
-            .matches("-> n3")
-            .count(),
-        4
-    );
+    assert_eq!(manager.run("service rebalance --plan").matches("-> n3").count(), 4);
     manager.run("service rebalance");
     assert_eq!(tasks(&lab, "web").difference(&before).count(), 4);
     Probe::of_service(&lab, 0, "web", 12).unwrap();
@@ -176,30 +148,21 @@ services:
         ])
     };
     let refusal = format!("{:#}", deploy(1, "half").unwrap_err());
-    assert!(
-        refusal.contains("swarm.update-steps") && refusal.contains("0% to 100%"),
-        "{refusal}"
-    );
+    assert!(refusal.contains("swarm.update-steps") && refusal.contains("0% to 100%"), "{refusal}");
     deploy(1, "50%").unwrap();
     // It only shrinks with reports of the node.
     let inspect = || lab.node(0).run("service inspect --pretty shop_web");
     eventually("fewer replicas", || Ok(inspect().contains("CPUs in use"))).unwrap();
-    lab.node(0)
-        .refuses("service scale shop_web=3", "scales automatically");
+    lab.node(0).refuses("service scale shop_web=3", "scales automatically");
     for _ in 0..2 {
         deploy(2, "50%").unwrap();
         wait_share(&lab, 50);
         assert_eq!(tasks(&lab, "shop_web").len(), 3);
     }
-    docker
-        .run(&["service", "rollback", "--detach", "shop_web"])
-        .unwrap();
+    docker.run(&["service", "rollback", "--detach", "shop_web"]).unwrap();
     wait_share(&lab, 0);
     // Docker's CLI does not repeat an update if the status changes meanwhile.
-    eventually("the end of the rollback", || {
-        Ok(inspect().contains("rollback completed"))
-    })
-    .unwrap();
+    eventually("the end of the rollback", || Ok(inspect().contains("rollback completed"))).unwrap();
     deploy(2, "50%").unwrap();
     wait_share(&lab, 50);
     deploy(2, "").unwrap();

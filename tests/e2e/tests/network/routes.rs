@@ -25,9 +25,7 @@ const ON_ALL_NODES: &str = "update --route-constraint node.platform.os==linux";
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
     let mut lab = swarm_e2e::lab()?;
     lab.form_swarm(managers, workers).unwrap();
-    Demo::new(&mut lab, &mut Silent, None)
-        .wait_nodes_ready(managers + workers)
-        .unwrap();
+    Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
     lab.load_example("1").unwrap();
     Some(lab)
 }
@@ -38,10 +36,7 @@ fn addresses(lab: &Lab) -> Vec<IpAddr> {
 
 fn start_load(lab: &Lab, nodes: usize) -> Load {
     Site::http("service").wait(lab, 0..nodes).unwrap();
-    let ports: Vec<_> = addresses(lab)[..nodes]
-        .iter()
-        .map(|it| SocketAddr::new(*it, 80))
-        .collect();
+    let ports: Vec<_> = addresses(lab)[..nodes].iter().map(|it| SocketAddr::new(*it, 80)).collect();
     Load::start(lab, &ports)
 }
 
@@ -66,14 +61,9 @@ fn next_release(lab: &Lab) -> Programs {
     for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
         std::fs::copy(swarmd.with_file_name(name), lab.dir().join(name)).unwrap();
     }
-    let proxy = std::fs::File::options()
-        .append(true)
-        .open(lab.dir().join("swarm-proxy"));
+    let proxy = std::fs::File::options().append(true).open(lab.dir().join("swarm-proxy"));
     proxy.unwrap().write_all(b"next").unwrap();
-    Programs {
-        swarmd: lab.dir().join("swarmd"),
-        ..lab.programs().clone()
-    }
+    Programs { swarmd: lab.dir().join("swarmd"), ..lab.programs().clone() }
 }
 
 #[test]
@@ -81,8 +71,7 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     let Some(mut lab) = swarm(1, 2) else { return };
     let programs = next_release(&lab);
     lab.node(0).run(ON_ALL_NODES);
-    lab.node(0)
-        .run(&format!("{CREATE} --name web --replicas 3 {PLAIN} web:1"));
+    lab.node(0).run(&format!("{CREATE} --name web --replicas 3 {PLAIN} web:1"));
     let load = start_load(&lab, 2);
     lab.node(0).run("service update -q --env-add VERSION=2 web");
     lab.node(0).run("node update --availability drain n2");
@@ -99,10 +88,7 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     lab.node_mut(0).install(programs);
     lab.node(0).stop_daemon(15).unwrap();
     lab.node(0).start_daemon().unwrap();
-    eventually("the end of the old proxy", || {
-        Ok(!proxies(&lab).contains(&first[0]))
-    })
-    .unwrap();
+    eventually("the end of the old proxy", || Ok(!proxies(&lab).contains(&first[0]))).unwrap();
     wait_responses(&load);
 
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
@@ -118,25 +104,18 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
 fn proxies_with_equal_source_ports_reach_one_task() {
     let Some(lab) = swarm(1, 2) else { return };
     lab.node(0).run(ON_ALL_NODES);
-    lab.node(0)
-        .run(&format!("{CREATE} --name web {PLAIN} web:1"));
+    lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
     Site::http("service").wait(&lab, 0..3).unwrap();
     let mut open = vec![];
     for node in lab.nodes() {
         node.inside(|| {
-            Ok(std::fs::write(
-                "/proc/sys/net/ipv4/ip_local_port_range",
-                "20000 20007",
-            )?)
+            Ok(std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "20000 20007")?)
         })
         .unwrap();
         for _ in 0..8 {
-            let mut client = lab
-                .outside(|| Conversation::with((node.address(), 80).into()))
-                .unwrap();
-            client
-                .send("POST /slow/2000", "close", b"not repeated")
-                .unwrap();
+            let mut client =
+                lab.outside(|| Conversation::with((node.address(), 80).into())).unwrap();
+            client.send("POST /slow/2000", "close", b"not repeated").unwrap();
             open.push(client);
         }
     }
@@ -149,9 +128,7 @@ fn proxies_with_equal_source_ports_reach_one_task() {
 fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let Some(lab) = swarm(1, 1) else { return };
     let (manager, site) = (lab.node(0), Site::http("service"));
-    let taken = manager
-        .inside(|| Ok(TcpListener::bind("0.0.0.0:80")?))
-        .unwrap();
+    let taken = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
     assert_eq!(manager.pids_of("swarm-proxy").unwrap(), [0; 0]);
     manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN} web:1"));
     for line in ["route ls", "doctor"] {
@@ -165,18 +142,12 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let get = |path| lab.outside(|| site.get(manager.address_v6(), path, &[]));
     eventually("the path", || Ok(get("/api/whoami")?.contains("host=api"))).unwrap();
     let whoami = get("/whoami").unwrap();
-    assert!(
-        whoami.contains("host=web") && whoami.contains("client=192.168.255.254"),
-        "{whoami}"
-    );
+    assert!(whoami.contains("host=web") && whoami.contains("client=192.168.255.254"), "{whoami}");
 
     let web = Probe::of_service(&lab, 0, "web", 1).unwrap().remove(0);
-    let subnet = manager
-        .ctl_json(&["network", "inspect", "ingress"])
-        .unwrap();
+    let subnet = manager.ctl_json(&["network", "inspect", "ingress"]).unwrap();
     let at = SocketAddr::new(
-        web.address_in(subnet[0]["IPAM"]["Config"][0]["Subnet"].as_str().unwrap())
-            .unwrap(),
+        web.address_in(subnet[0]["IPAM"]["Config"][0]["Subnet"].as_str().unwrap()).unwrap(),
         8080,
     );
     manager.inside(|| Conversation::with(at)).unwrap();
@@ -186,15 +157,8 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
 
     manager.run("service update -q --route-add other,port=8080,tls=off --route-rm service web");
     Site::http("other").wait(&lab, [0]).unwrap();
-    assert_eq!(
-        Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task,
-        web.task
-    );
-    wait_output(
-        manager,
-        "update --route-constraint node.labels.edge==true",
-        "no route is served",
-    );
+    assert_eq!(Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task, web.task);
+    wait_output(manager, "update --route-constraint node.labels.edge==true", "no route is served");
     manager.run("node update --label-add edge=true n1");
     wait_output(manager, "info", "node.labels.edge==true");
     Site::http("other").wait(&lab, [0]).unwrap();

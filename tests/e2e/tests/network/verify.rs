@@ -14,9 +14,7 @@ fn verify(lab: &Lab, manager: usize, words: &[&str]) -> (Vec<Value>, bool) {
     let words = [&["network", "verify", "--format", "json"], words].concat();
     let output = lab.node(manager).ctl_command(&words).output().unwrap();
     let lines = String::from_utf8_lossy(&output.stdout).into_owned();
-    let nodes = lines
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap());
+    let nodes = lines.lines().map(|line| serde_json::from_str(line).unwrap());
     (nodes.collect(), output.status.success())
 }
 
@@ -25,11 +23,7 @@ fn is_good(lab: &Lab) {
     wait_for("all nodes to match the endpoint table", || {
         let (nodes, good) = verify(lab, 0, &[]);
         ensure!(nodes.len() == lab.nodes().len(), "{nodes:?}");
-        Ok(if good {
-            Ok(())
-        } else {
-            Err(format!("{nodes:?}"))
-        })
+        Ok(if good { Ok(()) } else { Err(format!("{nodes:?}")) })
     })
     .unwrap();
 }
@@ -55,8 +49,7 @@ fn network_verify_reports_and_repairs_differences() {
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.wait_nodes_ready(3).unwrap();
     demo.load_images().unwrap();
-    lab.node(0)
-        .run("network create -d overlay --subnet 10.70.0.0/24 front");
+    lab.node(0).run("network create -d overlay --subnet 10.70.0.0/24 front");
     lab.node(0).run("network create -d overlay back");
     let create = "service create -d --replicas 3 --replicas-max-per-node 1 --network front";
     lab.node(0).run(&format!("{create} --name web web:1"));
@@ -68,20 +61,14 @@ fn network_verify_reports_and_repairs_differences() {
     let on_second = web.iter().find(|task| task.node == 1).unwrap();
     let address = on_second.address_in("10.70.0.0/24").unwrap();
     // The daemon receives no notification about changes inside a container.
-    on_second
-        .ip(&["addr", "del", &format!("{address}/24"), "dev", "eth0"])
-        .unwrap();
+    on_second.ip(&["addr", "del", &format!("{address}/24"), "dev", "eth0"]).unwrap();
     shell(&lab, 2, &format!("ip link del {bridge}")).unwrap();
     let (nodes, good) = verify(&lab, 1, &[]);
     assert!(!good);
     let text = |node: usize| nodes[node]["Details"]["Differences"].to_string();
     assert_eq!(nodes[0]["State"], "good", "{nodes:?}");
     assert_eq!(nodes[1]["State"], "repaired", "{nodes:?}");
-    assert!(
-        text(1).contains(&format!("add {address}/24 to eth0")),
-        "{}",
-        text(1)
-    );
+    assert!(text(1).contains(&format!("add {address}/24 to eth0")), "{}", text(1));
     assert_eq!(nodes[1]["Details"]["Repairs"]["container"], 1);
     is_good(&lab);
     // The kernel notifies the daemon about interface changes, so the automatic repair may be
@@ -90,17 +77,14 @@ fn network_verify_reports_and_repairs_differences() {
     assert_ne!(nodes[2]["Details"]["Repairs"]["link"], 0, "{nodes:?}");
     assert_eq!(nodes[0]["Records"], nodes[1]["Records"]);
     for task in &web {
-        let whoami = task
-            .whoami(std::net::SocketAddr::new(address, 8080))
-            .unwrap();
+        let whoami = task.whoami(std::net::SocketAddr::new(address, 8080)).unwrap();
         assert_eq!(whoami["host"], on_second.hostname());
     }
 
     // Only nodes with tasks on the network take part.
     assert_eq!(verify(&lab, 0, &["front"]).0.len(), 3);
     assert_eq!(verify(&lab, 0, &["back"]).0.len(), 0);
-    lab.node(0)
-        .refuses("network verify nope", "network nope not found");
+    lab.node(0).refuses("network verify nope", "network nope not found");
 
     lab.node(0).run("update --disconnect-grace 1500ms");
     lab.node_mut(2).power_off();
@@ -108,11 +92,7 @@ fn network_verify_reports_and_repairs_differences() {
         let (nodes, good) = verify(&lab, 0, &[]);
         ensure!(!good, "{nodes:?}");
         let problem = nodes[2]["Problem"].as_str().unwrap_or("");
-        Ok(if problem == "the node is down" {
-            Ok(())
-        } else {
-            Err(format!("{nodes:?}"))
-        })
+        Ok(if problem == "the node is down" { Ok(()) } else { Err(format!("{nodes:?}")) })
     })
     .unwrap();
     let summary = "1 of 3 nodes had differences: n3";

@@ -32,10 +32,8 @@ fn start_job(node: &Node, name: &str) {
     );
     let script = "echo ready; read line; echo got $line; echo error >&2; exit 7";
     node.ctl(&[words(&create), vec![script]].concat()).unwrap();
-    eventually("the start of the program", || {
-        Ok(node.ctl(&["logs", name])?.contains("ready"))
-    })
-    .unwrap();
+    eventually("the start of the program", || Ok(node.ctl(&["logs", name])?.contains("ready")))
+        .unwrap();
 }
 
 /// Lets the program end, and returns the output of `wait`.
@@ -51,20 +49,14 @@ fn inspect(node: &Node, format: &str, name: &str) -> String {
 fn attach_passes_the_streams_and_the_exit_code(node: &Node) {
     start_job(node, "streams");
     let attached = node.finish("attach streams", "it\n");
-    assert_eq!(
-        (attached.code, &*attached.output, &*attached.errors),
-        (7, "got it\n", "error\n")
-    );
+    assert_eq!((attached.code, &*attached.output, &*attached.errors), (7, "got it\n", "error\n"));
 }
 
 fn ended_container_keeps_its_exit_code_and_logs(node: &Node) {
     start_job(node, "logged");
     assert_eq!(end_job(node, "logged"), "7\n");
     let logs = node.finish("logs --raw logged", "");
-    assert_eq!(
-        (&*logs.output, &*logs.errors),
-        ("ready\ngot it\n", "error\n")
-    );
+    assert_eq!((&*logs.output, &*logs.errors), ("ready\ngot it\n", "error\n"));
 }
 
 fn ended_container_refuses_attach(node: &Node) {
@@ -86,10 +78,7 @@ fn inspect_follows_the_state_of_a_container(node: &Node) {
     assert!(inspect(node, address, "state.1").contains('.'));
     end_job(node, "state");
     let format = "{{.State.Status}} {{.State.ExitCode}} {{.Path}} {{(index .Mounts 0).Name}}";
-    assert_eq!(
-        inspect(node, format, "state.1"),
-        "exited 7 /bin/busybox state-data\n"
-    );
+    assert_eq!(inspect(node, format, "state.1"), "exited 7 /bin/busybox state-data\n");
 }
 
 fn inspect_finds_objects_of_each_type(node: &Node) {
@@ -100,10 +89,7 @@ fn inspect_finds_objects_of_each_type(node: &Node) {
 
 fn inspect_reports_unknown_names_after_the_others(node: &Node) {
     let found = node.finish("inspect busybox:1 nope", "");
-    assert!(
-        found.code == 1 && found.output.contains("RootFS"),
-        "{found:?}"
-    );
+    assert!(found.code == 1 && found.output.contains("RootFS"), "{found:?}");
     assert_eq!(found.errors, "error: No such object: nope\n");
 }
 

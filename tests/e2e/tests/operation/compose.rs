@@ -80,9 +80,8 @@ volumes: {old: {external: true}}
 
 #[test]
 fn applications_run_without_a_swarm() {
-    let Some(mut lab) = has_containers()
-        .then(|| swarm_e2e::lab_on(HostOptions::default(), &[]))
-        .flatten()
+    let Some(mut lab) =
+        has_containers().then(|| swarm_e2e::lab_on(HostOptions::default(), &[])).flatten()
     else {
         return;
     };
@@ -101,17 +100,11 @@ fn applications_run_without_a_swarm() {
     };
 
     let first = succeeds("up -d");
-    let position = |text: &str| {
-        first
-            .find(text)
-            .unwrap_or_else(|| panic!("{text}: {first}"))
-    };
+    let position = |text: &str| first.find(text).unwrap_or_else(|| panic!("{text}: {first}"));
     assert!(position("shop-db-1 started") < position("shop-web-1 started"));
     assert!(position("shop-job-1 started") < position("shop-web-1 started"));
     let web = ["exec", "-T", "web", "/bin/busybox"].join(" ");
-    let read = succeeds(&format!(
-        "{web} cat /run/secrets/key /run/secrets/inline /data/done"
-    ));
+    let read = succeeds(&format!("{web} cat /run/secrets/key /run/secrets/inline /data/done"));
     assert_eq!(read, "from a file\nhidden\ncompleted\n");
     assert!(succeeds(&format!("{web} nslookup db")).contains("db"));
 
@@ -132,10 +125,7 @@ fn applications_run_without_a_swarm() {
     assert_eq!(succeeds("ps --format {{.Names}} db"), "shop-db-1\n");
 
     // In the foreground, the output has the names of containers, and an interrupt stops them.
-    let mut up = command(node, directory, "up")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut up = command(node, directory, "up").stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(up.stdout.take().unwrap()).lines();
     let mut lines = lines.map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("shop-web-1") && line.ends_with("| hidden")));

@@ -40,10 +40,8 @@ fn shop() -> Option<(Lab, Browser)> {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let (manager, file) = (lab.node(0), lab.dir().join("shop.yaml"));
     std::fs::write(&file, STACK.replace("MARKUP", MARKUP)).unwrap();
-    manager.run(&format!(
-        "stack deploy -q --wait --resolve-image never -c {} shop",
-        file.display()
-    ));
+    manager
+        .run(&format!("stack deploy -q --wait --resolve-image never -c {} shop", file.display()));
     manager.run("service create -d --name backup --mode replicated-job --schedule @yearly --no-resolve-image busybox:1 /bin/busybox true");
     let browser = Browser::start(&lab, None).unwrap();
     Some((lab, browser))
@@ -70,9 +68,7 @@ fn inspect(browser: &Browser, name: &str, text: &str) {
 type Form<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
 
 fn plan(browser: &Browser, (verb, fields, text): Form<'_>) {
-    browser
-        .click(&format!("[data-plan^='verb={verb}&']"))
-        .unwrap();
+    browser.click(&format!("[data-plan^='verb={verb}&']")).unwrap();
     for (field, text) in fields {
         browser.enter(&format!("dialog {field}"), text).unwrap();
     }
@@ -83,14 +79,9 @@ fn plan(browser: &Browser, (verb, fields, text): Form<'_>) {
 /// The command prints the effect only after the confirmation.
 fn act(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str, &str)) {
     plan(browser, form);
-    assert!(
-        !manager.finish(line, "").output.contains(effect),
-        "{form:?}"
-    );
+    assert!(!manager.finish(line, "").output.contains(effect), "{form:?}");
     browser.click("#confirm:enabled").unwrap();
-    browser
-        .wait("!document.querySelector('dialog form')")
-        .unwrap();
+    browser.wait("!document.querySelector('dialog form')").unwrap();
     eventually(effect, || Ok(manager.try_run(line)?.contains(effect))).unwrap();
 }
 
@@ -104,10 +95,7 @@ mod slow {
         };
         lab.node(1).run("run -d --name solo web:1");
         let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
-        let worker = format!(
-            "nodes/{}",
-            lab.node(0).run("node inspect -f {{.ID}} n2").trim()
-        );
+        let worker = format!("nodes/{}", lab.node(0).run("node inspect -f {{.ID}} n2").trim());
         for (path, text) in [
             ("", "iB"),
             ("stacks", "3 of 3"),
@@ -150,9 +138,7 @@ mod slow {
         browser.wait_text("GET /busy").unwrap();
         browser.enter("#filter", "WHOAMI").unwrap();
         request("/whoami").unwrap();
-        browser
-            .wait("log.children.length == 1 && log.innerText.includes('GET /whoami')")
-            .unwrap();
+        browser.wait("log.children.length == 1 && log.innerText.includes('GET /whoami')").unwrap();
 
         dashboard.open("").unwrap();
         lab.node_mut(1).power_off();
@@ -161,9 +147,7 @@ mod slow {
         lab.node(0).stop_daemon(9).unwrap();
         inspect(&browser, "lost-daemon", "The connection is lost");
         lab.node(0).start_daemon().unwrap();
-        browser
-            .wait("!document.querySelector('.banner:not(:empty)') && totals")
-            .unwrap();
+        browser.wait("!document.querySelector('.banner:not(:empty)') && totals").unwrap();
         drop(dashboard);
         browser.wait_text("this page is old").unwrap();
     }
@@ -171,26 +155,14 @@ mod slow {
     #[test]
     fn each_action_shows_its_plan_and_has_its_effect() {
         let Some((lab, browser)) = shop() else { return };
-        let (manager, dashboard) = (
-            lab.node(0),
-            Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap(),
-        );
+        let (manager, dashboard) =
+            (lab.node(0), Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap());
         let act =
             |verb, fields: &[_], text, effect| act(&browser, manager, (verb, fields, text), effect);
         let web = "service inspect shop_web";
         dashboard.open("services/shop_web").unwrap();
-        act(
-            "scale",
-            &[("[type=number]", "3")],
-            "1 start, 0 stop",
-            (web, "\"Replicas\": 3"),
-        );
-        act(
-            "restart",
-            &[],
-            "service update --force shop_web",
-            (web, "\"ForceUpdate\": 1"),
-        );
+        act("scale", &[("[type=number]", "3")], "1 start, 0 stop", (web, "\"Replicas\": 3"));
+        act("restart", &[], "service update --force shop_web", (web, "\"ForceUpdate\": 1"));
         browser.wait_text("update completed").unwrap();
         manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% shop_web");
         inspect(&browser, "trial", "10 % candidates, 90 % stable");
@@ -205,17 +177,9 @@ mod slow {
 
         let file = lab.dir().join("shop.yaml");
         std::fs::write(&file, STACK).unwrap();
-        manager.run(&format!(
-            "stack deploy --resolve-image never -c {} shop",
-            file.display()
-        ));
+        manager.run(&format!("stack deploy --resolve-image never -c {} shop", file.display()));
         dashboard.open("stacks/shop").unwrap();
-        act(
-            "stack-rollback",
-            &[],
-            MARKUP,
-            ("stack history shop", "rollback to"),
-        );
+        act("stack-rollback", &[], MARKUP, ("stack history shop", "rollback to"));
         dashboard.open("nodes?q=10.0.0.3").unwrap();
         browser.click("td a").unwrap();
         let node = "node inspect -f {{.Spec.Availability}} n2";
@@ -263,30 +227,15 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
     browser.click("[data-plan^='verb=config-create&']").unwrap();
     browser.enter("dialog [name=name]", "a").unwrap();
     browser.wait_text("config a already exists").unwrap();
-    assert_eq!(
-        browser
-            .evaluate("document.body.innerHTML.includes('ü')")
-            .unwrap(),
-        false
-    );
+    assert_eq!(browser.evaluate("document.body.innerHTML.includes('ü')").unwrap(), false);
 }
 
 fn reader_cannot_act(lab: &Lab, browser: &Browser) {
     let reader = Dashboard::of_client(lab, browser, "bob", "reader").unwrap();
-    for path in [
-        "",
-        "services/shop_web",
-        "stacks/shop",
-        "jobs",
-        "secrets",
-        "containers",
-        "audit",
-    ] {
+    for path in ["", "services/shop_web", "stacks/shop", "jobs", "secrets", "containers", "audit"] {
         reader.open(path).unwrap();
         assert_eq!(
-            browser
-                .evaluate("document.querySelectorAll('button').length")
-                .unwrap(),
+            browser.evaluate("document.querySelectorAll('button').length").unwrap(),
             0,
             "{path}"
         );
@@ -314,9 +263,7 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     lab.load_example("1").unwrap();
     let browser = Browser::start(&lab, None).unwrap();
     let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
-    lab.node(0).run(&format!(
-        "run -d --name solo -p 80:8080 --label note={MARKUP} web:1"
-    ));
+    lab.node(0).run(&format!("run -d --name solo -p 80:8080 --label note={MARKUP} web:1"));
     inspect(&browser, "machine", "80 → 8080");
     inspect(&browser, "machine", "did you mean log-level?");
     browser.click("td a").unwrap();
@@ -324,10 +271,7 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     dashboard.open("volumes").unwrap();
     inspect(&browser, "empty", "volume create");
 
-    let (base, (origin, token)) = (
-        &dashboard.base,
-        dashboard.url.split_once("/?token=").unwrap(),
-    );
+    let (base, (origin, token)) = (&dashboard.base, dashboard.url.split_once("/?token=").unwrap());
     let cookie = format!("-b swarm-dashboard={token}");
     for (request, status) in [
         (format!("{cookie} {base}"), "200"),
@@ -335,20 +279,13 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
         (format!("{base}live/"), "403"),
         (format!("{origin}/?token=0{token}"), "403"),
         (format!("{cookie} -H Host:example.com {base}"), "403"),
-        (
-            format!("{cookie} -X POST -H Origin:{origin} {base}examine"),
-            "200",
-        ),
-        (
-            format!("{cookie} -X POST -H Origin:http://127.0.0.1:1 {base}examine"),
-            "403",
-        ),
+        (format!("{cookie} -X POST -H Origin:{origin} {base}examine"), "200"),
+        (format!("{cookie} -X POST -H Origin:http://127.0.0.1:1 {base}examine"), "403"),
         (format!("{cookie} -X POST {base}examine"), "403"),
         (format!("{cookie} {base}apply?verb=drain&name=n1"), "404"),
     ] {
         let mut curl = Command::new("curl");
-        curl.args(words("-s --noproxy * -o /dev/null -w %{http_code}"))
-            .args(words(&request));
+        curl.args(words("-s --noproxy * -o /dev/null -w %{http_code}")).args(words(&request));
         assert_eq!(lab.outside(|| run(&mut curl)).unwrap(), status, "{request}");
     }
     let inline = "(document.body.append(Object.assign(document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";

@@ -82,17 +82,11 @@ fn bundle_contains_the_state_but_no_secrets() {
     node.ctl(&["swarm", "update", "--autolock"]).unwrap();
 
     let mut secrets = SECRETS.map(str::to_owned).to_vec();
-    for line in [
-        "join-token -q worker",
-        "join-token -q manager",
-        "unlock-key -q",
-    ] {
+    for line in ["join-token -q worker", "join-token -q manager", "unlock-key -q"] {
         secrets.push(node.run(line).trim().to_owned());
     }
     let count = secrets.len();
-    lab.nodes()
-        .iter()
-        .for_each(|node| keys(&node.state_dir(), &mut secrets));
+    lab.nodes().iter().for_each(|node| keys(&node.state_dir(), &mut secrets));
     assert!(secrets.len() > count, "the worker's key is a file");
 
     let file = lab.dir().join("bundle.json");
@@ -135,11 +129,7 @@ fn topics_are_shown_and_the_log_level_changes() {
     }
     let error = ctl(1, "debug raft").unwrap_err().to_string();
     assert!(error.contains("run the command on a manager"), "{error}");
-    assert!(
-        ctl(1, "debug network")
-            .unwrap()
-            .contains("Failed changes: 0")
-    );
+    assert!(ctl(1, "debug network").unwrap().contains("Failed changes: 0"));
 
     assert_eq!(ctl(0, "debug log").unwrap(), "info\n");
     ctl(0, "debug log trace").unwrap();

@@ -125,9 +125,7 @@ impl<'a> Line<'a> {
 /// Creates images of these names, and the program `docker` in a directory.
 fn prepare(node: &Node, dir: &Path) {
     let shell = |command: &Command| {
-        let words = [command.get_program()]
-            .into_iter()
-            .chain(command.get_args());
+        let words = [command.get_program()].into_iter().chain(command.get_args());
         let words = words.map(|word| word.to_str().unwrap().to_owned());
         words.collect::<Vec<_>>().join(" ")
     };
@@ -142,13 +140,7 @@ fn prepare(node: &Node, dir: &Path) {
     std::fs::write(&archive, busybox::archive(&FILES).unwrap()).unwrap();
     for (name, command) in IMAGES {
         let change = format!("CMD {command}");
-        let import = [
-            "import",
-            "--change",
-            &change,
-            archive.to_str().unwrap(),
-            name,
-        ];
+        let import = ["import", "--change", &change, archive.to_str().unwrap(), name];
         node.ctl(&import).unwrap();
     }
 }
@@ -185,12 +177,6 @@ fn docker_commands_have_the_same_effect() {
         }
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
-    let error = node
-        .ctl(&["service", "create", "nginx"])
-        .unwrap_err()
-        .to_string();
-    assert!(
-        error.contains("swarmctl init") && error.contains("swarmctl run"),
-        "{error}"
-    );
+    let error = node.ctl(&["service", "create", "nginx"]).unwrap_err().to_string();
+    assert!(error.contains("swarmctl init") && error.contains("swarmctl run"), "{error}");
 }

@@ -35,11 +35,7 @@ impl<'l> Examples<'l> {
         let copy = lab.dir().join("deploy");
         std::fs::create_dir(&copy).unwrap();
         for part in ["examples", "prometheus"] {
-            run(Command::new("cp")
-                .arg("-r")
-                .arg(deploy.join(part))
-                .arg(&copy))
-            .unwrap();
+            run(Command::new("cp").arg("-r").arg(deploy.join(part)).arg(&copy)).unwrap();
         }
         let dir = copy.join("examples");
         std::fs::write(dir.join("wiki/password"), "correct-horse\n").unwrap();
@@ -48,12 +44,8 @@ impl<'l> Examples<'l> {
 
     /// Runs `swarmctl stack` in the directory of an example, as its description says.
     fn stack(&self, name: &str, args: &[&str]) -> String {
-        let nodes: Vec<_> = self
-            .lab
-            .nodes()
-            .iter()
-            .map(|node| format!("{}:9323", node.address()))
-            .collect();
+        let nodes: Vec<_> =
+            self.lab.nodes().iter().map(|node| format!("{}:9323", node.address())).collect();
         let socket = self.lab.node(0).socket();
         let mut command = Command::new(&self.lab.programs().swarmctl);
         command
@@ -92,17 +84,10 @@ impl<'l> Examples<'l> {
         let url = format!("http://{}:{port}{path}", node.address());
         wait_for(text, || {
             let mut command = Command::new("curl");
-            command
-                .args(["-gs", "--max-time", "5"])
-                .args(curl)
-                .arg(&url);
+            command.args(["-gs", "--max-time", "5"]).args(curl).arg(&url);
             let page = self.lab.outside(|| run(&mut command));
             let page = page.unwrap_or_else(|error| format!("{error:#}"));
-            Ok(if page.contains(text) {
-                Ok(())
-            } else {
-                Err(page)
-            })
+            Ok(if page.contains(text) { Ok(()) } else { Err(page) })
         })
         .unwrap();
     }
@@ -113,14 +98,7 @@ fn check_application(examples: &Examples<'_>, name: &str) {
     match name {
         "wiki" => {
             let manager = format!("::{}:", examples.lab.node(0).address());
-            let curl = [
-                "--data",
-                "Hello!",
-                "-H",
-                "Host: wiki.localhost",
-                "--connect-to",
-                &manager,
-            ];
+            let curl = ["--data", "Hello!", "-H", "Host: wiki.localhost", "--connect-to", &manager];
             examples.wait_page(&curl, 80, "/home", "Saved.");
         }
         "voting" => examples.wait_page(&[], 8081, "/cats", "You voted for cats."),
@@ -139,10 +117,9 @@ fn check_application(examples: &Examples<'_>, name: &str) {
 }
 
 fn check_data(examples: &Examples<'_>) {
-    for (name, port, path, text) in [
-        ("wiki", 8080, "/home", "Hello!"),
-        ("voting", 8082, "/", "cats: "),
-    ] {
+    for (name, port, path, text) in
+        [("wiki", 8080, "/home", "Hello!"), ("voting", 8082, "/", "cats: ")]
+    {
         if stacks().contains(&name) {
             examples.wait_page(&[], port, path, text);
         }
@@ -197,23 +174,13 @@ const CHANGES: [Change; 4] = [
 ];
 
 fn check_update_and_rollback(examples: &Examples<'_>) {
-    let changes = CHANGES
-        .iter()
-        .filter(|change| stacks().contains(&change.stack));
-    for Change {
-        stack,
-        file,
-        edit: [old, new],
-        ..
-    } in changes.clone()
-    {
+    let changes = CHANGES.iter().filter(|change| stacks().contains(&change.stack));
+    for Change { stack, file, edit: [old, new], .. } in changes.clone() {
         examples.edit(&format!("{stack}/{file}"), old, new);
     }
     // Only the service that uses the changed file is updated.
-    let (name, updated, unchanged) = short_or_long(
-        ("reverse-proxy", "proxy", "blog"),
-        ("wiki", "wiki", "database"),
-    );
+    let (name, updated, unchanged) =
+        short_or_long(("reverse-proxy", "proxy", "blog"), ("wiki", "wiki", "database"));
     let plan = examples.stack(name, &["plan"]);
     for (service, result) in [(updated, "updated"), (unchanged, "unchanged")] {
         let line = format!("service {name}_{service}: {result}");
@@ -249,9 +216,7 @@ mod slow {
         write_example_image(&lab.programs().web, "1", &web).unwrap();
         let images = packages.write_images(lab.dir()).unwrap().into_iter();
         for archive in images.map(|(_, archive)| archive).chain([web]) {
-            lab.node(0)
-                .ctl(&["image", "load", archive.to_str().unwrap()])
-                .unwrap();
+            lab.node(0).ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
         }
         let examples = Examples::copy(&lab);
         examples.all_stacks(&["deploy", "--wait"]);
@@ -271,33 +236,20 @@ mod slow {
             &["service", "ls", "-q"][..],
             &["secret", "ls", "-q"],
             &["config", "ls", "-q"],
-            &[
-                "network",
-                "ls",
-                "-q",
-                "--filter",
-                "label=com.docker.stack.namespace",
-            ],
+            &["network", "ls", "-q", "--filter", "label=com.docker.stack.namespace"],
         ] {
             assert_eq!(lab.node(0).ctl(list).unwrap().trim(), "", "{list:?}");
         }
         for node in lab.nodes() {
             wait_for("containers to disappear", || {
                 let left = node.ctl(&["ps", "-aq"])?;
-                Ok(if left.trim().is_empty() {
-                    Ok(())
-                } else {
-                    Err(left)
-                })
+                Ok(if left.trim().is_empty() { Ok(()) } else { Err(left) })
             })
             .unwrap();
             // Only the data remains.
             let volumes = node.ctl(&["volume", "ls", "-q"]).unwrap();
             let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];
-            assert!(
-                volumes.lines().all(|volume| kept.contains(&volume)),
-                "{volumes}"
-            );
+            assert!(volumes.lines().all(|volume| kept.contains(&volume)), "{volumes}");
         }
     }
 }

@@ -67,8 +67,7 @@ fn command_runs_in_a_container_of_the_node() {
     wait_process(node, "sleep 999");
     check_starting_task(node);
 
-    node.ctl(&["run", "-d", "--name", "web", "busybox:1"])
-        .unwrap();
+    node.ctl(&["run", "-d", "--name", "web", "busybox:1"]).unwrap();
     let (code, _, errors) = exec(node, &["web", BUSYBOX, "true"], "");
     assert!(code == 1 && errors.contains("is ambiguous"), "{errors}");
     for (key, level) in [("/web", "\n"), ("web.1", "info\n")] {
@@ -140,8 +139,7 @@ fn check_copy_between_nodes(node: &Node) {
     let create =
         "service create --name db --constraint node.hostname==n3 --restart-delay 0s busybox:1";
     node.run(create);
-    node.ctl(&["cp", "web.1:/bin/busybox", "db.1:/busybox"])
-        .unwrap();
+    node.ctl(&["cp", "web.1:/bin/busybox", "db.1:/busybox"]).unwrap();
     let compare = ["db.1", "/busybox", "cmp", "/busybox", BUSYBOX];
     assert_eq!(exec(node, &compare, ""), Default::default());
 }
@@ -172,9 +170,7 @@ fn check_changes_of_a_task(node: &Node) {
 
 /// Waits until the events that match a filter contain a line with all of these texts.
 pub(super) fn wait_event(manager: &Node, filter: &str, texts: &[&str]) {
-    let events = [
-        "events", "--since", "1h", "--until", "0s", "--filter", filter,
-    ];
+    let events = ["events", "--since", "1h", "--until", "0s", "--filter", filter];
     eventually(&texts.join(" "), || {
         let events = manager.ctl(&events)?;
         let mut lines = events.lines();
@@ -226,11 +222,7 @@ fn command_reaches_every_node_through_every_manager() {
     assert_eq!(exec(follower, &fails, ""), expected);
     let subject = r#"subject=/bin/busybox sh -c "echo out; exit 7""#;
     let audit = "type=audit";
-    wait_event(
-        follower,
-        audit,
-        &["exec_start", subject, "user=user 0", "origin=n2"],
-    );
+    wait_event(follower, audit, &["exec_start", subject, "user=user 0", "origin=n2"]);
     wait_event(follower, audit, &["exec_die", "exitCode=7", "name=web.1."]);
     let of_container = ["exec_die", "exitCode=7", "image=busybox:1", "node.name=n4"];
     wait_event(lab.node(2), "type=container", &of_container);
@@ -260,10 +252,8 @@ fn command_reaches_every_node_through_every_manager() {
     assert_eq!(terminal.exit_code(), Some(1));
     worker.start_daemon().unwrap();
     assert!(worker.container_pids().unwrap().contains(&container));
-    eventually("a command after the restart", || {
-        Ok(exec(follower, &fails, "") == expected)
-    })
-    .unwrap();
+    eventually("a command after the restart", || Ok(exec(follower, &fails, "") == expected))
+        .unwrap();
     super::other_nodes::check(&lab);
     check_remote_clients(&lab, &expected);
     super::other_nodes::check_lost_node(&mut lab);
@@ -309,11 +299,7 @@ fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     let operator = remote(lab, follower, "operator", "operator");
     assert_eq!(result(operator(&fails), ""), *expected);
     let audit = "type=audit";
-    wait_event(
-        follower,
-        audit,
-        &["exec_start", "user=client operator", "certificate="],
-    );
+    wait_event(follower, audit, &["exec_start", "user=client operator", "certificate="]);
     let reader = remote(lab, follower, "reader", "reader");
     let (code, _, errors) = result(reader(&fails), "");
     assert!(code == 1 && errors.contains("may not call"), "{errors}");
@@ -335,10 +321,7 @@ fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     follower.ctl(&local).unwrap();
     assert_eq!(exec(follower, &["local", BUSYBOX, "true"], "").0, 0);
     let (code, _, errors) = result(operator(&["exec", "local", BUSYBOX, "true"]), "");
-    assert!(
-        code == 1 && errors.contains("No such container"),
-        "{errors}"
-    );
+    assert!(code == 1 && errors.contains("No such container"), "{errors}");
     // The container ends.
     let mut idle = operator(&["exec", "web.1", BUSYBOX, "sleep", "996"]);
     let mut idle = idle.spawn().unwrap();

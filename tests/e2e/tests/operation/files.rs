@@ -12,8 +12,7 @@ const BUSYBOX: &str = "/bin/busybox";
 
 /// Runs a script in the container of `web.1`.
 fn sh(node: &Node, script: &str) -> String {
-    node.ctl(&["exec", "web.1", BUSYBOX, "sh", "-c", script])
-        .unwrap()
+    node.ctl(&["exec", "web.1", BUSYBOX, "sh", "-c", script]).unwrap()
 }
 
 fn error(node: &Node, args: &[&str]) -> String {
@@ -51,28 +50,15 @@ fn files_are_copied_from_and_to_containers() {
         "cd /srv; busybox cat a:b new/sub/file renamed; busybox stat -c ' %u' new/a:b sub/a:b";
     assert_eq!(sh(node, script), "textbelowbelow 0\n 1000\n");
     let changes = node.ctl(&["diff", "web.1"]).unwrap();
-    assert!(
-        changes.starts_with("A /srv\nA /srv/a:b\nA /srv/new\n"),
-        "{changes}"
-    );
+    assert!(changes.starts_with("A /srv\nA /srv/a:b\nA /srv/new\n"), "{changes}");
 
     // Between containers, and back.
     node.ctl(&["cp", "web.1:/srv/.", "web.2:/copy"]).unwrap();
     node.ctl(&["cp", "web.2:/copy", &local("back")]).unwrap();
     assert_eq!(std::fs::read(local("back/new/sub/file")).unwrap(), b"below");
-    assert_eq!(
-        Path::new(&local("back/sub/a:b")).metadata().unwrap().uid(),
-        0
-    );
-    let archive = node
-        .ctl_command(&["cp", "web.2:/copy/sub", "-"])
-        .output()
-        .unwrap()
-        .stdout;
-    let extract = node
-        .ctl_command(&["cp", "-", "web.1:/tmp"])
-        .stdin(Stdio::piped())
-        .spawn();
+    assert_eq!(Path::new(&local("back/sub/a:b")).metadata().unwrap().uid(), 0);
+    let archive = node.ctl_command(&["cp", "web.2:/copy/sub", "-"]).output().unwrap().stdout;
+    let extract = node.ctl_command(&["cp", "-", "web.1:/tmp"]).stdin(Stdio::piped()).spawn();
     let mut extract = extract.unwrap();
     extract.stdin.take().unwrap().write_all(&archive).unwrap();
     assert!(extract.wait().unwrap().success());
@@ -85,23 +71,11 @@ fn files_are_copied_from_and_to_containers() {
 
 fn problems_are_those_of_docker(node: &Node) {
     for (args, expected) in [
-        (
-            ["cp", "web.1:/none", "."],
-            "Could not find the file /none in container web.1",
-        ),
-        (
-            ["cp", "web.1:/srv/renamed", "/none/x"],
-            "directory \"/none\" does not exist",
-        ),
+        (["cp", "web.1:/none", "."], "Could not find the file /none in container web.1"),
+        (["cp", "web.1:/srv/renamed", "/none/x"], "directory \"/none\" does not exist"),
         (["cp", "/etc/hostname", "web.1:/none/"], "no such directory"),
-        (
-            ["cp", "/etc", "web.1:/srv/renamed"],
-            "cannot copy directory",
-        ),
-        (
-            ["cp", "/etc", "/srv"],
-            "must specify at least one container source",
-        ),
+        (["cp", "/etc", "web.1:/srv/renamed"], "cannot copy directory"),
+        (["cp", "/etc", "/srv"], "must specify at least one container source"),
     ] {
         let refused = error(node, &args);
         assert!(refused.contains(expected), "{args:?}: {refused}");
@@ -113,33 +87,17 @@ fn links_stay_in_the_destination(node: &Node, dir: &Path) {
     let local = |name: &str| dir.join(name).to_str().unwrap().to_owned();
     let outside = local("outside");
     std::fs::create_dir(&outside).unwrap();
-    sh(
-        node,
-        &format!("busybox mkdir /evil; busybox ln -s {outside} /evil/link"),
-    );
+    sh(node, &format!("busybox mkdir /evil; busybox ln -s {outside} /evil/link"));
     node.ctl(&["cp", "web.1:/evil", &local("")]).unwrap();
-    assert_eq!(
-        std::fs::read_link(local("evil/link")).unwrap(),
-        Path::new(&outside)
-    );
-    sh(
-        node,
-        "busybox rm /evil/link; busybox mkdir /evil/link; busybox touch /evil/link/file",
-    );
+    assert_eq!(std::fs::read_link(local("evil/link")).unwrap(), Path::new(&outside));
+    sh(node, "busybox rm /evil/link; busybox mkdir /evil/link; busybox touch /evil/link/file");
     let refused = error(node, &["cp", "web.1:/evil", &local("")]);
-    assert!(
-        refused.contains("cannot overwrite a non-directory"),
-        "{refused}"
-    );
+    assert!(refused.contains("cannot overwrite a non-directory"), "{refused}");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
     symlink("/proc/1/root", local("conf/magic")).unwrap();
-    node.ctl(&["cp", &local("conf/magic"), "web.1:/srv"])
-        .unwrap();
+    node.ctl(&["cp", &local("conf/magic"), "web.1:/srv"]).unwrap();
     let refused = error(node, &["cp", &local("conf/sub"), "web.1:/srv/magic/"]);
-    assert!(
-        refused.contains("cannot overwrite a non-directory"),
-        "{refused}"
-    );
+    assert!(refused.contains("cannot overwrite a non-directory"), "{refused}");
 }
 
 fn killed_client_leaves_the_previous_file(node: &Node) {
@@ -156,8 +114,5 @@ fn killed_client_leaves_the_previous_file(node: &Node) {
     eventually("the copy", || Ok(sh(node, files) == "1\nbelow")).unwrap();
     killed.kill().unwrap();
     killed.wait().unwrap();
-    eventually("the incomplete file is removed", || {
-        Ok(sh(node, files) == "0\nbelow")
-    })
-    .unwrap();
+    eventually("the incomplete file is removed", || Ok(sh(node, files) == "0\nbelow")).unwrap();
 }

@@ -48,10 +48,7 @@ fn closed_ports_are_named_with_commands_that_open_them() {
     let command = command.lines().next().unwrap();
     // All but one port, so that `doctor` has something to find.
     let (command, _) = command.rsplit_once(" && ").unwrap();
-    shell(
-        worker,
-        &command.replace("NODES", &manager.address().to_string()),
-    );
+    shell(worker, &command.replace("NODES", &manager.address().to_string()));
 
     lab.load_example("1").unwrap();
     manager.run("update --route-constraint node.role==worker");

@@ -34,11 +34,7 @@ impl Forwarding {
     /// Forwards free local ports.
     fn start(node: &Node, ports: &[&str]) -> Self {
         let mut command = node.ctl_command(&[&["port-forward", "web.1"], ports].concat());
-        let mut child = command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut output = BufReader::new(child.stdout.take().unwrap());
         let local = Ipv4Addr::LOCALHOST;
         let mut addresses = vec![];
@@ -55,11 +51,7 @@ impl Forwarding {
                 addresses.push(address);
             }
         }
-        Self {
-            child,
-            output,
-            addresses,
-        }
+        Self { child, output, addresses }
     }
 
     /// Waits for the end of the command and returns its errors.
@@ -144,10 +136,7 @@ fn commands_end_with_their_daemon() {
     node.stop_daemon(9).unwrap();
     for (child, command) in running.into_iter().zip(commands) {
         let errors = failure(child);
-        assert!(
-            errors.contains("daemon") || errors.contains("swarmd"),
-            "{command}: {errors}"
-        );
+        assert!(errors.contains("daemon") || errors.contains("swarmd"), "{command}: {errors}");
     }
 }
 
@@ -227,10 +216,7 @@ fn usage_and_processes_of_a_container_are_shown() {
     let lines: Vec<&str> = stats.lines().collect();
     let titles = "CONTAINER ID   NAME      CPU %     MEM USAGE / LIMIT";
     assert!(lines.len() == 2 && lines[0].starts_with(titles), "{stats}");
-    assert!(
-        lines[1].contains(" web.1 ") && lines[1].contains(" / 64MiB "),
-        "{stats}"
-    );
+    assert!(lines[1].contains(" web.1 ") && lines[1].contains(" / 64MiB "), "{stats}");
     let format = "{{.Container}} {{.PIDs}} {{.NetIO}}";
     let args = ["stats", "--no-stream", "--format", format, "web"];
     let stats = node.ctl(&args).unwrap();
@@ -240,16 +226,11 @@ fn usage_and_processes_of_a_container_are_shown() {
 
     let pid = node.container_pids().unwrap()[0].to_string();
     let top = run("top web.1").unwrap();
-    let rows: Vec<Vec<&str>> = top
-        .lines()
-        .map(|line| line.split_ascii_whitespace().collect())
-        .collect();
+    let rows: Vec<Vec<&str>> =
+        top.lines().map(|line| line.split_ascii_whitespace().collect()).collect();
     assert_eq!(rows[0].join(" "), "UID PID PPID C STIME TTY TIME CMD");
     assert_eq!(rows[1][..2], ["root", &pid], "{top}");
-    assert!(
-        rows[1].ends_with(&["/bin/busybox", "sleep", "1000"]),
-        "{top}"
-    );
+    assert!(rows[1].ends_with(&["/bin/busybox", "sleep", "1000"]), "{top}");
     let top = run("top web.1 -o pid,comm").unwrap();
     let rows: Vec<&str> = top.split_ascii_whitespace().collect();
     assert_eq!(rows, ["PID", "COMMAND", &pid, "busybox"]);

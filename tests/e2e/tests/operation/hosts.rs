@@ -24,18 +24,12 @@ fn start(lab: &mut Lab, managers: usize, workers: usize) {
 /// Runs `ip` in the namespace of a node.
 fn ip(node: &Node, line: &str) {
     let words = line.split(' ');
-    run(Command::new("ip")
-        .args(["-n", node.namespace()])
-        .args(words))
-    .unwrap();
+    run(Command::new("ip").args(["-n", node.namespace()]).args(words)).unwrap();
 }
 
 /// Gives a node another address, as a DHCP server does.
 fn change_address(node: &Node, number: u8) {
-    ip(
-        node,
-        &format!("address delete {}/24 dev eth0", node.address()),
-    );
+    ip(node, &format!("address delete {}/24 dev eth0", node.address()));
     ip(node, &format!("address add 10.0.0.{number}/24 dev eth0"));
 }
 
@@ -45,10 +39,8 @@ fn changed_addresses_are_used_by_all_nodes() {
         return;
     };
     start(&mut lab, 3, 1);
-    lab.node(0)
-        .run("network create -d overlay --subnet 10.50.0.0/24 net");
-    lab.node(0)
-        .run("service create -d --name web --mode global --network net web:1");
+    lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 net");
+    lab.node(0).run("service create -d --name web --mode global --network net web:1");
     let tasks = Probe::of_service(&lab, 0, "web", 4).unwrap();
 
     // A manager, which also changes its address in the Raft group, and a worker.
@@ -56,15 +48,9 @@ fn changed_addresses_are_used_by_all_nodes() {
     change_address(lab.node(3), 104);
     let format = "{{.Status.State}} {{with .ManagerStatus}}{{.Reachability}} {{.Addr}}{{end}}";
     wait_for("the new address of the manager", || {
-        let status = lab
-            .node(0)
-            .ctl(&["node", "inspect", "--format", format, "n3"])?;
+        let status = lab.node(0).ctl(&["node", "inspect", "--format", format, "n3"])?;
         let expected = "ready reachable 10.0.0.103:2377";
-        Ok(if status.trim() == expected {
-            Ok(())
-        } else {
-            Err(status)
-        })
+        Ok(if status.trim() == expected { Ok(()) } else { Err(status) })
     })
     .unwrap();
     for from in &tasks {
@@ -72,9 +58,7 @@ fn changed_addresses_are_used_by_all_nodes() {
             let address = to.address_in("10.50.0.0/24").unwrap();
             let at = SocketAddr::new(address, WEB_PORT);
             eventually("all tasks to reach each other", || {
-                Ok(from
-                    .whoami(at)
-                    .is_ok_and(|answer| answer["host"] == to.hostname()))
+                Ok(from.whoami(at).is_ok_and(|answer| answer["host"] == to.hostname()))
             })
             .unwrap();
         }
@@ -97,20 +81,10 @@ fn doctor(lab: &Lab) -> Vec<String> {
     println!("{text}");
     let is_of_swarm = |line: &&str| {
         let check = line.split(' ').nth(1);
-        matches!(
-            check,
-            Some("ports" | "mtu" | "node" | "managers" | "clock" | "hostname")
-        )
+        matches!(check, Some("ports" | "mtu" | "node" | "managers" | "clock" | "hostname"))
     };
-    let found: Vec<String> = text
-        .lines()
-        .filter(is_of_swarm)
-        .map(str::to_owned)
-        .collect();
-    assert!(
-        found.is_empty() || output.status.code() == Some(1),
-        "{output:?}"
-    );
+    let found: Vec<String> = text.lines().filter(is_of_swarm).map(str::to_owned).collect();
+    assert!(found.is_empty() || output.status.code() == Some(1), "{output:?}");
     found
 }
 
@@ -126,22 +100,17 @@ mod slow {
         // Neither the device nor the right to create it.
         let mut mount = lab.node(1).command("mount").unwrap();
         run(mount.args(["-t", "tmpfs", "-o", "ro", "tmpfs", "/dev/net"])).unwrap();
-        lab.node(0)
-            .run("network create -d overlay --opt encrypted net");
+        lab.node(0).run("network create -d overlay --opt encrypted net");
         let create =
             "service create -d --name web --network net --constraint node.hostname==n2 web:1";
         lab.node(0).run(create);
         wait_for("the reason in the task's status", || {
-            let tasks = lab
-                .node(0)
-                .run("service ps --no-trunc --format {{.Error}} web");
-            Ok(
-                if tasks.contains("encrypted network") && tasks.contains("modprobe tun") {
-                    Ok(())
-                } else {
-                    Err(tasks)
-                },
-            )
+            let tasks = lab.node(0).run("service ps --no-trunc --format {{.Error}} web");
+            Ok(if tasks.contains("encrypted network") && tasks.contains("modprobe tun") {
+                Ok(())
+            } else {
+                Err(tasks)
+            })
         })
         .unwrap();
         let states = lab.node(0).run("service ps --format {{.CurrentState}} web");
@@ -178,10 +147,7 @@ mod slow {
         assert!(found.contains(&format!("n2 ports {one_way}")), "{found:#?}");
         let tcp = "packets from n1 to 7946/tcp do not arrive, only those in the other direction";
         assert!(found.contains(&format!("n2 ports {tcp}")), "{found:#?}");
-        assert!(
-            found.iter().any(|line| line.starts_with("n3 node ")),
-            "{found:#?}"
-        );
+        assert!(found.iter().any(|line| line.starts_with("n3 node ")), "{found:#?}");
         assert_eq!(found.len(), 3, "{found:#?}");
 
         let large = "n2 mtu packets of 1500 bytes from n3 do not arrive, but smaller ones do";
@@ -191,11 +157,7 @@ mod slow {
             let found = doctor(&lab);
             let is_complete =
                 found.iter().any(|line| line == large) && found.iter().any(is_of_program);
-            Ok(if is_complete {
-                Ok(())
-            } else {
-                Err(found.join("\n"))
-            })
+            Ok(if is_complete { Ok(()) } else { Err(found.join("\n")) })
         })
         .unwrap();
     }
@@ -223,9 +185,7 @@ fn overloaded_node_keeps_its_tasks() {
             node.signal(daemon, signal).unwrap();
             std::thread::sleep(time);
         }
-        let state = lab
-            .node(0)
-            .run("node inspect --format {{.Status.State}} n2");
+        let state = lab.node(0).run("node inspect --format {{.Status.State}} n2");
         assert_eq!(state.trim(), "ready", "after {:?}", start.elapsed());
     }
     let tasks = lab.node(0).run("service ps -q --no-trunc web");
@@ -263,15 +223,9 @@ fn copied_node_does_not_start() {
     std::fs::write(etc.join("hosts"), hosts).unwrap();
     node.ctl(&["leave", "--force"]).unwrap();
     let token = lab.node(0).run("join-token -q worker");
-    let error = node
-        .ctl(&["join", "--token", token.trim(), "nowhere"])
-        .unwrap_err();
-    assert!(
-        error.to_string().contains("failed to resolve nowhere"),
-        "{error}"
-    );
-    node.ctl(&["join", "--token", token.trim(), "boss"])
-        .unwrap();
+    let error = node.ctl(&["join", "--token", token.trim(), "nowhere"]).unwrap_err();
+    assert!(error.to_string().contains("failed to resolve nowhere"), "{error}");
+    node.ctl(&["join", "--token", token.trim(), "boss"]).unwrap();
     let nodes = lab.node(0).run("node ls --format {{.Status}}");
     assert_eq!(nodes.lines().count(), 3, "{nodes}");
 }

@@ -24,9 +24,7 @@ fn jobs_and_plans_report_their_results() {
 /// Runs a job with three tasks, each of which prints a line.
 fn complete_job(node: &Node, name: &str) {
     let options = "--mode replicated-job --replicas 3 --max-concurrent 2";
-    node.run(&format!(
-        "service create --name {name} {options} busybox:1 /bin/busybox echo done"
-    ));
+    node.run(&format!("service create --name {name} {options} busybox:1 /bin/busybox echo done"));
 }
 
 fn wait_lines(node: &Node, job: &str, count: usize) {
@@ -62,10 +60,7 @@ fn failed_job_fails_the_command(node: &Node) {
     let create = "service create --name fails --mode global-job --restart-condition none \
                   busybox:1 /bin/busybox false";
     let created = node.finish(create, "");
-    assert!(
-        created.code == 1 && created.text().contains("exit (1)"),
-        "{created:?}"
-    );
+    assert!(created.code == 1 && created.text().contains("exit (1)"), "{created:?}");
     assert_eq!(node.finish("job run fails", "").code, 1);
     assert_status(node, "fails:failed (0 completed)");
 }

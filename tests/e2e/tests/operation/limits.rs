@@ -19,10 +19,9 @@ const KILL: i32 = 9;
 /// container runs.
 fn limit_containers(lab: &Lab) {
     let name = lab.dir().file_name().unwrap();
-    for (controller, file, value) in [
-        ("memory", "memory.limit_in_bytes", 256_u64 << 20),
-        ("pids", "pids.max", 1000),
-    ] {
+    for (controller, file, value) in
+        [("memory", "memory.limit_in_bytes", 256_u64 << 20), ("pids", "pids.max", 1000)]
+    {
         let parent = PathBuf::from("/sys/fs/cgroup").join(controller);
         if parent.is_dir() {
             let file = parent.join(name).join("n1").join(file);
@@ -34,27 +33,14 @@ fn limit_containers(lab: &Lab) {
 /// Runs a shell script as a service. It restarts after failures, because starting a process can
 /// fail while another container uses all that containers may have.
 fn run(node: &Node, name: &str, script: &str) {
-    let command = [
-        "service",
-        "create",
-        "-d",
-        "--name",
-        name,
-        "--restart-delay",
-        "200ms",
-    ];
-    let command = [
-        &command[..],
-        &["busybox:1", "/bin/busybox", "sh", "-c", script],
-    ]
-    .concat();
+    let command = ["service", "create", "-d", "--name", name, "--restart-delay", "200ms"];
+    let command = [&command[..], &["busybox:1", "/bin/busybox", "sh", "-c", script]].concat();
     node.ctl(&command).unwrap();
 }
 
 fn tasks(node: &Node, service: &str) -> String {
     let columns = "{{.CurrentState}} {{.Error}}";
-    node.ctl(&["service", "ps", "--no-trunc", "--format", columns, service])
-        .unwrap()
+    node.ctl(&["service", "ps", "--no-trunc", "--format", columns, service]).unwrap()
 }
 
 fn wait_running(node: &Node, service: &str) {
@@ -70,13 +56,8 @@ fn write_for(node: &Node, time: Duration) {
     let mut number = 0;
     while start.elapsed() < time {
         let (label, started_at) = (format!("try={number}"), Instant::now());
-        node.ctl(&["node", "update", "--label-add", &label, "n1"])
-            .unwrap();
-        assert!(
-            started_at.elapsed() < WRITE_MAX,
-            "a write took {:?}",
-            started_at.elapsed()
-        );
+        node.ctl(&["node", "update", "--label-add", &label, "n1"]).unwrap();
+        assert!(started_at.elapsed() < WRITE_MAX, "a write took {:?}", started_at.elapsed());
         assert_eq!(status().unwrap().trim(), "Ready");
         number += 1;
     }
@@ -89,26 +70,17 @@ fn free_bytes(node: &Node) -> u64 {
 
 #[test]
 fn full_disk_is_recovered_by_removing_the_service() {
-    let host = HostOptions {
-        state_disk_mib: Some(256),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
     let Some(lab) = lab_with_busybox(host, &[]) else {
         return;
     };
     let node = lab.node(0);
     let before = free_bytes(node);
     // The script also takes blocks that become free later.
-    run(
-        node,
-        "filler",
-        "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null",
-    );
+    run(node, "filler", "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null");
     wait_for("a full disk", || {
         let (free, tasks) = (free_bytes(node), tasks(node, "filler"));
-        Ok((free < FULL_BYTES)
-            .then_some(())
-            .ok_or(format!("{free} bytes left; {tasks}")))
+        Ok((free < FULL_BYTES).then_some(()).ok_or(format!("{free} bytes left; {tasks}")))
     })
     .unwrap();
     write_for(node, Duration::from_secs(2));
@@ -146,11 +118,7 @@ mod slow {
         run(node, "calm", "busybox sleep 1000");
         wait_running(node, "calm");
         limit_containers(&lab);
-        run(
-            node,
-            "forks",
-            "bomb() { bomb | bomb & }; bomb; busybox sleep 1000",
-        );
+        run(node, "forks", "bomb() { bomb | bomb & }; bomb; busybox sleep 1000");
         run(node, "memory", "while :; do busybox tail /dev/zero; done");
         run(node, "output", "while :; do busybox yes; done");
         for service in ["forks", "memory", "output"] {
@@ -159,12 +127,8 @@ mod slow {
         write_for(node, Duration::from_secs(5));
         run(node, "next", "busybox sleep 1000");
         wait_running(node, "next");
-        node.ctl(&["service", "rm", "forks", "memory", "output"])
-            .unwrap();
-        eventually("the end of the attack", || {
-            Ok(node.container_pids()?.len() == 2)
-        })
-        .unwrap();
+        node.ctl(&["service", "rm", "forks", "memory", "output"]).unwrap();
+        eventually("the end of the attack", || Ok(node.container_pids()?.len() == 2)).unwrap();
         let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
         let sessions = log.matches("node registered").count();
         assert_eq!(sessions, 1, "heartbeats were missed: {log}");
@@ -175,10 +139,7 @@ mod slow {
 #[test]
 fn health_check_cannot_leave_its_container() {
     // The attack needs the cgroup file systems as systemd mounts them.
-    let host = HostOptions {
-        systemd_cgroups: true,
-        ..HostOptions::default()
-    };
+    let host = HostOptions { systemd_cgroups: true, ..HostOptions::default() };
     let Some(lab) = lab_with_busybox(host, &[]) else {
         return;
     };

@@ -29,14 +29,11 @@ fn lab(host: HostOptions) -> Option<Lab> {
 
 fn state(node: &Node, name: &str) -> Value {
     let format = "{{json .State}}";
-    node.ctl_json(&["container", "inspect", "--format", format, name])
-        .unwrap()
+    node.ctl_json(&["container", "inspect", "--format", format, name]).unwrap()
 }
 
 fn names(node: &Node) -> Vec<String> {
-    let names = node
-        .ctl(&["ps", "--all", "--format", "{{.Names}}"])
-        .unwrap();
+    let names = node.ctl(&["ps", "--all", "--format", "{{.Names}}"]).unwrap();
     let mut names: Vec<String> = names.lines().map(str::to_owned).collect();
     names.sort_unstable();
     names
@@ -53,27 +50,12 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     node.run(&sleep.replace("run", "run --name stopped"));
     node.run("stop -t 0 stopped");
     let script = "echo run >> /runs; busybox wc -l < /runs; exit 3";
-    let job = [
-        "run",
-        "--name",
-        "job",
-        "busybox:1",
-        BUSYBOX,
-        "sh",
-        "-c",
-        script,
-    ];
+    let job = ["run", "--name", "job", "busybox:1", BUSYBOX, "sh", "-c", script];
     let first = node.ctl_command(&job).output().unwrap();
-    assert_eq!(
-        (first.status.code(), &first.stdout[..]),
-        (Some(3), &b"1\n"[..])
-    );
+    assert_eq!((first.status.code(), &first.stdout[..]), (Some(3), &b"1\n"[..]));
     let (running, ended) = (state(node, "db"), state(node, "job"));
     assert_eq!(running["Status"], "running");
-    assert_eq!(
-        (&ended["Status"], &ended["ExitCode"]),
-        (&"exited".into(), &3.into())
-    );
+    assert_eq!((&ended["Status"], &ended["ExitCode"]), (&"exited".into(), &3.into()));
     let is_same = |node: &Node, what: &str| {
         assert_eq!(names(node), ["db", "job", "stopped"], "{what}");
         assert_eq!(state(node, "db"), running, "{what}");
@@ -107,10 +89,7 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     assert_eq!(state(node, "stopped")["Status"], "exited");
     assert_eq!(node.container_pids().unwrap().len(), 1);
     let again = node.ctl_command(&["start", "-a", "job"]).output().unwrap();
-    assert_eq!(
-        (again.status.code(), &again.stdout[..]),
-        (Some(3), &b"2\n"[..])
-    );
+    assert_eq!((again.status.code(), &again.stdout[..]), (Some(3), &b"2\n"[..]));
     assert_eq!(node.run("logs job"), "1\n2\n");
     node.run("rm -f db job stopped");
     check_clean(node);
@@ -149,10 +128,7 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
     while state(node, "db")["Status"] != "paused" && commit.try_wait().unwrap().is_none() {}
     drop(commit.kill());
     commit.wait().unwrap();
-    eventually("the end of the commit", || {
-        Ok(state(node, "db")["Status"] == "running")
-    })
-    .unwrap();
+    eventually("the end of the commit", || Ok(state(node, "db")["Status"] == "running")).unwrap();
 
     // Each request ends, also if another one prevents it.
     std::thread::scope(|scope| {
@@ -173,10 +149,7 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
 /// Checks that nothing is left of removed containers.
 fn check_clean(node: &Node) {
     assert!(names(node).is_empty());
-    eventually("the end of all containers", || {
-        Ok(node.container_pids()?.is_empty())
-    })
-    .unwrap();
+    eventually("the end of all containers", || Ok(node.container_pids()?.is_empty())).unwrap();
     for dir in ["worker/local", "worker/containers"] {
         let dir = node.state_dir().join(dir);
         eventually(&format!("nothing in {}", dir.display()), || {
@@ -191,13 +164,7 @@ fn check_clean(node: &Node) {
 /// survived it.
 fn live(node: &Node) -> bool {
     let create = "create --name db -p 8080:80 -v /own busybox:1 /bin/busybox sleep 1000";
-    let commands = [
-        create,
-        "start db",
-        "stop -t 0 db",
-        "start db",
-        "rm -f -v db",
-    ];
+    let commands = [create, "start db", "stop -t 0 db", "start db", "rm -f -v db"];
     commands.iter().all(|command| node.try_run(command).is_ok())
 }
 
@@ -279,10 +246,7 @@ fn containers_exist_once_after_a_kill_at_any_time() {
 
 #[test]
 fn full_disk_does_not_prevent_the_end_of_containers() {
-    let host = HostOptions {
-        state_disk_mib: Some(64),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(64), ..HostOptions::default() };
     let Some(lab) = lab(host) else { return };
     let node = lab.node(0);
     let run = "run -d --name NAME --restart unless-stopped busybox:1 /bin/busybox sleep 1000";
@@ -295,10 +259,7 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
     assert_eq!(full.unwrap_err().kind(), ErrorKind::StorageFull);
     drop(file);
 
-    let refused = node
-        .try_run(&run.replace("NAME", "new"))
-        .unwrap_err()
-        .to_string();
+    let refused = node.try_run(&run.replace("NAME", "new")).unwrap_err().to_string();
     assert!(refused.contains("No space left on device"), "{refused}");
     node.run("stop -t 0 stopped");
     node.run("kill killed");
@@ -313,10 +274,7 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
     assert_eq!(state(node, "running")["Status"], "paused");
     for name in ["stopped", "killed"] {
         let state = state(node, name);
-        assert_eq!(
-            (&state["Status"], &state["ExitCode"]),
-            (&"exited".into(), &137.into())
-        );
+        assert_eq!((&state["Status"], &state["ExitCode"]), (&"exited".into(), &137.into()));
     }
     node.run("start stopped");
     node.run("rm -f running stopped killed");

@@ -52,8 +52,7 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
             // Less than before is fine: something else may have ended in the meantime.
             let is_clean = before.is_none_or(|before| {
                 let number_before = |name| before.get(name).copied().unwrap_or_default();
-                two.iter()
-                    .all(|(name, number)| *number <= number_before(name))
+                two.iter().all(|(name, number)| *number <= number_before(name))
             });
             if one == two && is_clean {
                 Ok(two)
@@ -67,10 +66,7 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
     run(manager, sessions);
     settled(Some(&before));
     for (after, before) in memory().into_iter().zip(memory_before) {
-        assert!(
-            after < before + MEMORY_KIB_MAX,
-            "{before} KiB before, {after} KiB after"
-        );
+        assert!(after < before + MEMORY_KIB_MAX, "{before} KiB before, {after} KiB after");
     }
 }
 
@@ -126,11 +122,7 @@ fn session(node: &Node, number: usize) {
 
 fn start(node: &Node, args: &[&str]) -> Child {
     let mut command = node.ctl_command(args);
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap()
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
 }
 
 /// Kills a client after it has printed this byte.
@@ -178,9 +170,7 @@ fn traces(node: &Node, programs: &[(&Node, u32)]) -> Traces {
 
 fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries
-        .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .collect()
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
 /// Number of files and directories below a directory.

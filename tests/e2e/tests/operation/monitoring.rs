@@ -40,17 +40,11 @@ fn start(lab: &mut Lab) {
 /// Creates a route with a certificate, and sends a request.
 fn use_route(lab: &Lab) {
     let root = self_signed(lab.dir(), "own", "DNS:shop.example.com").unwrap();
-    lab.node(0).run(&format!(
-        "secret create own {}/own.pem",
-        lab.dir().display()
-    ));
+    lab.node(0).run(&format!("secret create own {}/own.pem", lab.dir().display()));
     lab.node(0).run(
         "service create -d --name shop --route shop.example.com,port=8080,tls=secret:own web:1",
     );
-    Site::https("shop.example.com", &root)
-        .unwrap()
-        .wait(lab, [0])
-        .unwrap();
+    Site::https("shop.example.com", &root).unwrap().wait(lab, [0]).unwrap();
 }
 
 /// Status and body of a page, requested from outside the cluster.
@@ -67,9 +61,7 @@ fn page(lab: &Lab, node: usize, path: &str) -> Result<(String, String)> {
 fn documented() -> BTreeSet<String> {
     let page = std::fs::read_to_string(root().join("docs/reference/metrics.md")).unwrap();
     let names = page.lines().filter_map(|line| line.strip_prefix("| `"));
-    names
-        .map(|line| line.split('`').next().unwrap().to_owned())
-        .collect()
+    names.map(|line| line.split('`').next().unwrap().to_owned()).collect()
 }
 
 fn samples(metrics: &str) -> BTreeSet<String> {
@@ -94,8 +86,7 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
     };
     start(&mut lab);
     use_route(&lab);
-    lab.node(0)
-        .run("service update -d --env-add VERSION=2 --update-steps 5% web");
+    lab.node(0).run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented();
     let metrics = wait_for("all metrics", || {
         let (_, metrics) = page(&lab, 0, "/metrics")?;
@@ -118,11 +109,7 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
     assert!(!metrics.contains("SWMTKN"), "{metrics}");
     let (_, worker) = page(&lab, 1, "/metrics").unwrap();
     assert!(worker.contains("swarm_container_memory_bytes{service=\"web\""));
-    assert!(
-        !samples(&worker)
-            .iter()
-            .any(|name| name.starts_with("swarm_cluster_"))
-    );
+    assert!(!samples(&worker).iter().any(|name| name.starts_with("swarm_cluster_")));
 
     for node in [0, 1] {
         let ok = ("200".to_owned(), "ok\n".to_owned());
@@ -174,15 +161,8 @@ mod slow {
         promtool(&["test", "rules", "alerts_test.yml"]);
         let [alerts, tests] = ["alerts.yml", "alerts_test.yml"]
             .map(|name| std::fs::read_to_string(rules.join(name)).unwrap());
-        for alert in alerts
-            .lines()
-            .filter_map(|line| line.split_once("- alert: "))
-        {
-            assert!(
-                tests.contains(&format!("name: {}\n", alert.1)),
-                "{}",
-                alert.1
-            );
+        for alert in alerts.lines().filter_map(|line| line.split_once("- alert: ")) {
+            assert!(tests.contains(&format!("name: {}\n", alert.1)), "{}", alert.1);
         }
 
         let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
@@ -201,11 +181,7 @@ mod slow {
             wait_for(&query, || {
                 let data = api(&lab, "query", &query)?;
                 let has_data = data["result"].as_array().is_some_and(|it| !it.is_empty());
-                Ok(if has_data {
-                    Ok(())
-                } else {
-                    Err(data.to_string())
-                })
+                Ok(if has_data { Ok(()) } else { Err(data.to_string()) })
             })
             .unwrap();
         }
@@ -218,11 +194,7 @@ mod slow {
             let query = "ALERTS{alertname=\"SwarmServiceRestarting\", service=\"broken\"}";
             let data = api(&lab, "query", query)?;
             let is_firing = data["result"][0]["metric"]["alertstate"] == "firing";
-            Ok(if is_firing {
-                Ok(())
-            } else {
-                Err(data.to_string())
-            })
+            Ok(if is_firing { Ok(()) } else { Err(data.to_string()) })
         })
         .unwrap();
     }
@@ -244,8 +216,7 @@ mod slow {
         for round in 0..8 {
             let clients = flood(&lab, 500);
             let label = format!("round={round}");
-            node.ctl(&["node", "update", "--label-add", &label, "n2"])
-                .unwrap();
+            node.ctl(&["node", "update", "--label-add", &label, "n2"]).unwrap();
             assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
             assert!(files() < before + 300, "{} files", files());
             drop(clients);
@@ -273,10 +244,7 @@ fn unpack() -> Option<PathBuf> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with("prometheus_")
     };
-    let package = packages
-        .iter()
-        .find(is_program)
-        .expect("the package of the program");
+    let package = packages.iter().find(is_program).expect("the package of the program");
     let dir = tmpdir.join("prometheus");
     run(Command::new("dpkg-deb").arg("-x").args([package, &dir])).unwrap();
     Some(dir.join("usr/bin"))
@@ -285,11 +253,8 @@ fn unpack() -> Option<PathBuf> {
 /// Starts Prometheus outside the cluster, with the alert rules and both daemons as targets.
 fn start_prometheus(lab: &Lab, programs: &Path) -> Prometheus {
     let rules = root().join("deploy/prometheus");
-    let targets: Vec<String> = lab
-        .nodes()
-        .iter()
-        .map(|it| format!("{}:{PORT}", it.address()))
-        .collect();
+    let targets: Vec<String> =
+        lab.nodes().iter().map(|it| format!("{}:{PORT}", it.address())).collect();
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: ['{}']\n\
          scrape_configs: [{{job_name: swarm, static_configs: [{{targets: {targets:?}}}]}}]\n",
@@ -323,11 +288,7 @@ fn dashboard() -> Vec<String> {
     let text = std::fs::read(root().join("deploy/prometheus/dashboard.json")).unwrap();
     let dashboard: Value = serde_json::from_slice(&text).unwrap();
     let panels = dashboard["panels"].as_array().unwrap().iter();
-    let targets = panels
-        .filter_map(|panel| panel["targets"].as_array())
-        .flatten();
+    let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
     let queries = targets.map(|target| target["expr"].as_str().unwrap());
-    queries
-        .map(|query| query.replace("$__rate_interval", "1m"))
-        .collect()
+    queries.map(|query| query.replace("$__rate_interval", "1m")).collect()
 }

@@ -57,21 +57,10 @@ fn service_has_the_options_of_its_flags() {
     create(&lab, "second", "--generic-resource gpu=1", script);
     assert_eq!(output(&lab, "second"), "b\n");
     create(&lab, "third", "--generic-resource gpu=1", script);
-    let state = [
-        "service",
-        "ps",
-        "--no-trunc",
-        "--format",
-        "{{.Error}}",
-        "third",
-    ];
+    let state = ["service", "ps", "--no-trunc", "--format", "{{.Error}}", "third"];
     wait_for("a missing resource", || {
         let error = lab.node(0).ctl(&state)?;
-        Ok(if error.contains("insufficient resources on 1 node") {
-            Ok(())
-        } else {
-            Err(error)
-        })
+        Ok(if error.contains("insufficient resources on 1 node") { Ok(()) } else { Err(error) })
     })
     .unwrap();
     lab.node(0).ctl(&["service", "rm", "first"]).unwrap();
@@ -94,9 +83,7 @@ fn output_reaches_the_destination_of_its_log_driver() {
     assert_eq!(node.ctl(&details).unwrap(), expected);
 
     let [address, _] = lab.outside_addresses();
-    let server = lab
-        .outside(|| Ok(UdpSocket::bind((address, 5514))?))
-        .unwrap();
+    let server = lab.outside(|| Ok(UdpSocket::bind((address, 5514))?)).unwrap();
     server.set_read_timeout(Some(TIMEOUT)).unwrap();
     let flags = format!(
         "--log-driver syslog --log-opt syslog-address=udp://{address}:5514 --log-opt tag=web"
@@ -129,11 +116,7 @@ fn default_log_driver_without_logs_is_reported_once() {
     });
     let error = error.unwrap();
     let expected = "the default log driver of the nodes of silent does not support reading";
-    assert_eq!(
-        error.matches("does not support reading").count(),
-        1,
-        "{error}"
-    );
+    assert_eq!(error.matches("does not support reading").count(), 1, "{error}");
     assert!(error.contains(expected), "{error}");
 }
 
@@ -141,9 +124,7 @@ fn default_log_driver_without_logs_is_reported_once() {
 fn service_without_network_reaches_the_outside() {
     let Some(lab) = lab(&[]) else { return };
     let [address, _] = lab.outside_addresses();
-    let listener = lab
-        .outside(|| Ok(TcpListener::bind((address, 8000))?))
-        .unwrap();
+    let listener = lab.outside(|| Ok(TcpListener::bind((address, 8000))?)).unwrap();
     let script = format!("until busybox echo hello | busybox nc -w 1 {address} 8000; do :; done");
     create(&lab, "client", "", &script);
     let (mut stream, _) = listener.accept().unwrap();
@@ -191,21 +172,13 @@ fn daemon_reads_dockers_settings() {
     lab.form_swarm(1, 1).unwrap();
     let node = lab.node(0);
     node.signal(node.pids_of("swarmd").unwrap()[0], 1).unwrap();
-    let logged = || {
-        Ok(node
-            .log_tail(9)
-            .contains("ignored SIGHUP")
-            .then_some(())
-            .ok_or(node.log_tail(9)))
-    };
+    let logged =
+        || Ok(node.log_tail(9).contains("ignored SIGHUP").then_some(()).ok_or(node.log_tail(9)));
     harness::wait_for("the advice to restart", logged).unwrap();
     let labels = node.run("node inspect --format {{.Description.Engine.Labels.disk}} self");
     assert_eq!(labels.trim(), "ssd");
     let log = node.log_tail(1000);
-    let ignored: Vec<&str> = log
-        .lines()
-        .filter(|it| it.contains("ignored a setting"))
-        .collect();
+    let ignored: Vec<&str> = log.lines().filter(|it| it.contains("ignored a setting")).collect();
     assert!(
         matches!(ignored[..], [one, two, _, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
         "{log}"

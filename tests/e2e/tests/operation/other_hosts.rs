@@ -25,10 +25,7 @@ impl Host {
     /// not reach their usual place.
     fn new(namespaces: &'static [&'static str]) -> Option<Self> {
         let programs = programs()?;
-        let dir = tempfile::Builder::new()
-            .prefix("swarm-host-")
-            .tempdir()
-            .unwrap();
+        let dir = tempfile::Builder::new().prefix("swarm-host-").tempdir().unwrap();
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).unwrap();
         let script = "mkdir bin && mount --bind \"$0\" bin && exec unshare \"$@\" --net --mount \
             --pid --kill-child --mount-proc cat";
@@ -46,13 +43,7 @@ impl Host {
             let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             Ok(if name == "cat\n" { Ok(pid) } else { Err(name) })
         });
-        Some(Self {
-            dir,
-            holder,
-            init: init.unwrap(),
-            namespaces,
-            daemon: None,
-        })
+        Some(Self { dir, holder, init: init.unwrap(), namespaces, daemon: None })
     }
 
     fn cgroup(&self) -> &str {
@@ -68,28 +59,16 @@ impl Host {
             .args(self.namespaces)
             .args(["sh", "-ec", script])
             .env_clear()
-            .env(
-                "PATH",
-                format!(
-                    "{}/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-                    self.dir.path().display()
-                ),
-            )
+            .env("PATH", format!("{}/bin:/usr/sbin:/usr/bin:/sbin:/bin", self.dir.path().display()))
             .env("HOME", self.dir.path())
             .env("LD_LIBRARY_PATH", self.dir.path())
-            .env(
-                "SWARM_HOST",
-                format!("unix://{}/run/sock", self.dir.path().display()),
-            );
+            .env("SWARM_HOST", format!("unix://{}/run/sock", self.dir.path().display()));
         command
     }
 
     /// Returns the output of a script, with its errors.
     fn sh(&self, script: &str) -> String {
-        let output = self
-            .command("", &format!("exec 2>&1\n{script}"))
-            .output()
-            .unwrap();
+        let output = self.command("", &format!("exec 2>&1\n{script}")).output().unwrap();
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     }
 
@@ -112,18 +91,14 @@ impl Drop for Host {
         let _ = self.daemon.as_mut().map(Child::wait);
         let _ = self.holder.wait();
         for cgroup in leftovers::cgroups(self.cgroup()) {
-            let _ = run(Command::new("find")
-                .arg(cgroup)
-                .args(["-type", "d", "-delete"]));
+            let _ = run(Command::new("find").arg(cgroup).args(["-type", "d", "-delete"]));
         }
     }
 }
 
 fn programs() -> Option<Programs> {
     let found = has_containers().then(Programs::find)?;
-    found
-        .map_err(|error| missing(&format!("{error:#}; run `cargo xtask test`")))
-        .ok()
+    found.map_err(|error| missing(&format!("{error:#}; run `cargo xtask test`"))).ok()
 }
 
 /// Creates a file, and returns a function that tells whether it was opened since the last call.
@@ -165,17 +140,11 @@ fn programs_load_no_name_service_of_the_host() {
     let looks_up_names = |name: &str| {
         let program = programs.swarmd.with_file_name(name);
         assert!(program.is_file(), "{name}");
-        run(Command::new("grep")
-            .args(["-qF", "/var/run/nscd"])
-            .arg(program))
-        .is_ok()
+        run(Command::new("grep").args(["-qF", "/var/run/nscd"]).arg(program)).is_ok()
     };
     assert!(looks_up_names("swarmctl"));
     for name in ["swarm-shim", "swarm-datapath", "swarm-proxy"] {
-        assert!(
-            !looks_up_names(name),
-            "{name} must call use_builtin_name_services"
-        );
+        assert!(!looks_up_names(name), "{name} must call use_builtin_name_services");
     }
 }
 
@@ -232,9 +201,7 @@ fn write_image(path: &Path, owner: u64) {
     header.set_entry_type(tar::EntryType::Regular);
     archive.append_data(&mut header, "owned", &[][..]).unwrap();
     header.set_entry_type(tar::EntryType::Link);
-    archive
-        .append_link(&mut header, "data/b", "data/a")
-        .unwrap();
+    archive.append_link(&mut header, "data/b", "data/a").unwrap();
     fs::write(path, archive.into_inner().unwrap()).unwrap();
 }
 
@@ -267,12 +234,7 @@ fn node_works_in_a_user_namespace() {
         ("timeout 30 sh -c 'until busybox nc 10.0.0.1 81; do :; done 2>/dev/null'", "hello"),
     ];
     for (script, expected) in steps {
-        assert_eq!(
-            host.sh(script),
-            expected,
-            "{script}\n{}",
-            host.sh("cat log")
-        );
+        assert_eq!(host.sh(script), expected, "{script}\n{}", host.sh("cat log"));
     }
     for command in [
         "image import large.tar large",

@@ -61,22 +61,13 @@ fn check_files_of_a_task(lab: &Lab) {
 fn check_remote_clients(lab: &Lab) {
     let manager = lab.node(1);
     let (archive, context) = (lab.dir().join("shipped.tar"), lab.dir().join("context"));
-    let recipe = ImageRecipe {
-        name: "shipped:1",
-        ..ImageRecipe::busybox()
-    };
+    let recipe = ImageRecipe { name: "shipped:1", ..ImageRecipe::busybox() };
     write_archive(&recipe, &archive).unwrap();
     std::fs::create_dir(&context).unwrap();
-    std::fs::write(
-        context.join("Dockerfile"),
-        "FROM shipped:1\nCOPY Dockerfile /\n",
-    )
-    .unwrap();
+    std::fs::write(context.join("Dockerfile"), "FROM shipped:1\nCOPY Dockerfile /\n").unwrap();
     let (archive, context) = (archive.to_str().unwrap(), context.to_str().unwrap());
-    let (operator, reader) = (
-        remote(lab, manager, "ci", "operator"),
-        remote(lab, manager, "viewer", "reader"),
-    );
+    let (operator, reader) =
+        (remote(lab, manager, "ci", "operator"), remote(lab, manager, "viewer", "reader"));
     for args in [
         &["image", "load", archive][..],
         &["image", "load", "--node", "n4", archive],
@@ -86,10 +77,7 @@ fn check_remote_clients(lab: &Lab) {
         &["commit", "web.1"],
     ] {
         let (code, _, errors) = result(reader(args), "");
-        assert!(
-            code == 1 && errors.contains("may not call"),
-            "{args:?}: {errors}"
-        );
+        assert!(code == 1 && errors.contains("may not call"), "{args:?}: {errors}");
         let (code, _, errors) = result(operator(args), "");
         assert_eq!(code, 0, "{args:?}: {errors}");
     }
@@ -98,10 +86,7 @@ fn check_remote_clients(lab: &Lab) {
     wait_event(manager, "type=audit", &["request=Load", "user=client ci"]);
     manager.run("create --name private busybox:1");
     let (code, _, errors) = result(operator(&["commit", "private"]), "");
-    assert!(
-        code == 1 && errors.contains("No such container"),
-        "{errors}"
-    );
+    assert!(code == 1 && errors.contains("No such container"), "{errors}");
     let (code, _, errors) = result(operator(&["volume", "rm", "twin"]), "");
     assert!(code == 2 && errors.contains("use --node"), "{errors}");
 }

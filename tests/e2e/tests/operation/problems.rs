@@ -67,10 +67,7 @@ fn follow(lab: &Lab, page: &str) -> String {
 #[test]
 fn full_disk() {
     const DISK_MIB: u32 = 256;
-    let host = HostOptions {
-        state_disk_mib: Some(DISK_MIB),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(DISK_MIB), ..HostOptions::default() };
     let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
         return;
     };
@@ -85,27 +82,17 @@ fn full_disk() {
     let free = String::from_utf8(shell(&lab, node, &script).stdout).unwrap();
     let free: usize = free.trim().parse().unwrap();
     let mut files = LayerFiles::default();
-    files
-        .add_file("data", 0o600, &vec![0; free - (8 << 20)])
-        .unwrap();
+    files.add_file("data", 0o600, &vec![0; free - (8 << 20)]).unwrap();
     let archive = lab.dir().join("large.tar");
     write_image("large:1", &json!({}), &[&files.finish().unwrap()], &archive).unwrap();
-    node.ctl(&["image", "load", archive.to_str().unwrap()])
-        .unwrap();
+    node.ctl(&["image", "load", archive.to_str().unwrap()]).unwrap();
 
     let create =
         "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1";
     lab.node(0).run(create);
-    wait_until(
-        &lab,
-        "service ps --no-trunc web",
-        "the node's disk is nearly full",
-    );
+    wait_until(&lab, "service ps --no-trunc web", "the node's disk is nearly full");
     let transcript = follow(&lab, "troubleshooting.md#Full disk");
-    assert!(
-        transcript.contains("the node accepts no new tasks"),
-        "{transcript}"
-    );
+    assert!(transcript.contains("the node accepts no new tasks"), "{transcript}");
     wait_until(&lab, "service ls", "1/1");
 }
 
@@ -132,8 +119,7 @@ fn flapping_node() {
         return;
     };
     start(&mut lab);
-    lab.node(0)
-        .run("service create --name web --mode global web:1");
+    lab.node(0).run("service create --name web --mode global web:1");
     lab.node(0).run("update --disconnect-grace 1s");
     for state in ["Down", "Ready"] {
         lab.node(1).plug(state == "Ready").unwrap();
@@ -141,11 +127,7 @@ fn flapping_node() {
         wait_until(&lab, nodes, &format!("machine-2={state}"));
     }
     follow(&lab, "troubleshooting.md#Flapping node");
-    wait_until(
-        &lab,
-        "node ls --format {{.Hostname}}={{.Availability}}",
-        "machine-2=Active",
-    );
+    wait_until(&lab, "node ls --format {{.Hostname}}={{.Availability}}", "machine-2=Active");
     wait_until(&lab, "service ls", "2/2");
     // A short interruption no longer replaces tasks.
     let tasks = lab.node(0).run("service ps -q web");
@@ -154,11 +136,7 @@ fn flapping_node() {
     lab.node(1).plug(false).unwrap();
     eventually("the interruption", || Ok(losses() > before)).unwrap();
     lab.node(1).plug(true).unwrap();
-    wait_until(
-        &lab,
-        "node ls --format {{.Hostname}}={{.Status}}",
-        "machine-2=Ready",
-    );
+    wait_until(&lab, "node ls --format {{.Hostname}}={{.Status}}", "machine-2=Ready");
     assert_eq!(lab.node(0).run("service ps -q web"), tasks);
 }
 
@@ -179,21 +157,15 @@ fn address_conflict() {
     });
     let _server = server.join().unwrap().unwrap();
     // Later, managers refuse this subnet.
-    lab.node(0)
-        .run("network create -d overlay --subnet 10.50.0.0/24 backend");
+    lab.node(0).run("network create -d overlay --subnet 10.50.0.0/24 backend");
     for node in lab.nodes() {
         let route = ["route", "add", "10.50.0.0/24", "via", &router];
-        run(Command::new("ip")
-            .args(["-n", node.namespace()])
-            .args(route))
-        .unwrap();
+        run(Command::new("ip").args(["-n", node.namespace()]).args(route)).unwrap();
     }
     lab.node(0)
         .run("service create --name web --network backend --constraint node.role==worker web:1");
     let reaches_office = || {
-        let id = lab
-            .node(0)
-            .run("service ps -q --no-trunc --filter desired-state=running web");
+        let id = lab.node(0).run("service ps -q --no-trunc --filter desired-state=running web");
         let probe = Probe::of_task(&lab, 1, id.trim(), "web.1").unwrap();
         let office: SocketAddr = OFFICE.parse().unwrap();
         let connect = || Ok(TcpStream::connect_timeout(&office, Duration::from_secs(2))?);

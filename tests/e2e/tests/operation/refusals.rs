@@ -41,12 +41,7 @@ fn membership() {
     let remote = format!("{}:2377", manager.address());
 
     refused(manager, &["init"], 1, "already part of a swarm");
-    refused(
-        manager,
-        &["join", "--token", token, &remote],
-        1,
-        "already part of a swarm",
-    );
+    refused(manager, &["join", "--token", token, &remote], 1, "already part of a swarm");
     refused(other, &["node", "ls"], 1, "not a swarm manager");
     refused(other, &["leave"], 1, "not part of a swarm");
 
@@ -62,15 +57,8 @@ fn membership() {
     let foreign = format!("SWMTKN-1-{}-{}", "1".repeat(50), &token[token.len() - 25..]);
     join(&foreign, "root");
     let unreachable = "10.0.0.200:2377";
-    refused(
-        other,
-        &["join", "--token", token, unreachable],
-        1,
-        "10.0.0.200",
-    );
-    let status = other
-        .ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"])
-        .unwrap();
+    refused(other, &["join", "--token", token, unreachable], 1, "10.0.0.200");
+    let status = other.ctl(&["info", "--format", "{{.Swarm.LocalNodeState}}"]).unwrap();
     assert_eq!(status.trim(), "inactive", "no partial state is left");
 
     other.ctl(&["join", "--token", token, &remote]).unwrap();
@@ -93,34 +81,14 @@ fn services() {
         ("service create -d --name taken web:1", 1, "name conflicts"),
         ("service create -d --name under_score! web:1", 1, "name"),
         ("service create -d --name UPPER/slash web:1", 1, "name"),
-        (
-            "service create -d --constraint node.role=worker web:1",
-            1,
-            "constraint",
-        ),
-        (
-            "service create -d --constraint node.role~=worker web:1",
-            1,
-            "constraint",
-        ),
+        ("service create -d --constraint node.role=worker web:1", 1, "constraint"),
+        ("service create -d --constraint node.role~=worker web:1", 1, "constraint"),
         ("service create -d --replicas -1 web:1", 2, "replicas"),
-        (
-            "service create -d --replicas 99999999999999999999 web:1",
-            2,
-            "replicas",
-        ),
+        ("service create -d --replicas 99999999999999999999 web:1", 2, "replicas"),
         ("service create -d --limit-memory 1k web:1", 1, "memory"),
-        (
-            "service create -d --restart-condition sometimes web:1",
-            2,
-            "restart-condition",
-        ),
+        ("service create -d --restart-condition sometimes web:1", 2, "restart-condition"),
         ("service create -d Not:A:Reference", 1, "reference"),
-        (
-            "service create -d --mount type=bind,target=/a web:1",
-            1,
-            "source",
-        ),
+        ("service create -d --mount type=bind,target=/a web:1", 1, "source"),
         ("service scale nowhere=3", 1, "not found"),
         ("service scale taken=-3", 2, "replicas"),
         ("service inspect nowhere", 1, "not found"),
@@ -132,9 +100,7 @@ fn services() {
     for (line, code, expected) in table {
         refused(node, &words(line), code, expected);
     }
-    let names = node
-        .ctl(&["service", "ls", "--format", "{{.Name}}"])
-        .unwrap();
+    let names = node.ctl(&["service", "ls", "--format", "{{.Name}}"]).unwrap();
     assert_eq!(names.trim(), "taken", "rejected commands create nothing");
 }
 
@@ -143,24 +109,12 @@ const NETWORKS: &[(&str, i32, &str)] = &[
     ("network create taken", 1, "already exists"),
     ("network create host", 1, "already exists"),
     ("network create a/b", 1, "DNS name component"),
-    (
-        "network create -d weave x",
-        2,
-        "use overlay, bridge, macvlan",
-    ),
+    ("network create -d weave x", 2, "use overlay, bridge, macvlan"),
     ("network create -d host x", 1, "select driver overlay"),
     ("network create --ipv4=false x", 1, "use --ipv6 to add IPv6"),
     ("network create --subnet 10.0.0 x", 2, "subnet"),
-    (
-        "network create --subnet 10.0.0.0/31 x",
-        1,
-        "ipam configuration",
-    ),
-    (
-        "network create --subnet 10.70.0.0/25 x",
-        1,
-        "choose another subnet",
-    ),
+    ("network create --subnet 10.0.0.0/31 x", 1, "ipam configuration"),
+    ("network create --subnet 10.70.0.0/25 x", 1, "choose another subnet"),
     ("network create --subnet fd00:7::/64 x", 1, "--ipv6"),
     (
         "network create --subnet 10.71.0.0/24 --gateway 10.72.0.1 x",
@@ -172,109 +126,37 @@ const NETWORKS: &[(&str, i32, &str)] = &[
         2,
         "add a --subnet that contains it",
     ),
-    (
-        "network create --opt encrypt x",
-        1,
-        "valid options are encrypted",
-    ),
+    ("network create --opt encrypt x", 1, "valid options are encrypted"),
     ("network create --opt mtu=12 x", 1, "576 to 65535"),
     ("network create --ingress x", 1, "remove it first"),
-    (
-        "network create --ingress --attachable x",
-        1,
-        "cannot be attachable",
-    ),
+    ("network create --ingress --attachable x", 1, "cannot be attachable"),
     ("network create -d macvlan x", 1, "--opt parent=NAME"),
-    (
-        "network create -d bridge --opt encrypted x",
-        1,
-        "use -d overlay",
-    ),
+    ("network create -d bridge --opt encrypted x", 1, "use -d overlay"),
     ("network create --config-only x", 1, "with -d"),
-    (
-        "network create -d bridge --config-from taken x",
-        1,
-        "--config-only",
-    ),
-    (
-        "network create -d bridge --config-from wire x",
-        1,
-        "use -d macvlan",
-    ),
-    (
-        "network create --label com.docker.swarm.predefined=1 x",
-        1,
-        "omit it",
-    ),
+    ("network create -d bridge --config-from taken x", 1, "--config-only"),
+    ("network create -d bridge --config-from wire x", 1, "use -d macvlan"),
+    ("network create --label com.docker.swarm.predefined=1 x", 1, "omit it"),
     ("network rm taken", 1, "--network-rm"),
     ("network rm wire", 1, "remove that network first"),
     ("network rm bridge", 1, "pre-defined network"),
     ("network rm ingress", 1, "in use by service"),
     ("network inspect nowhere", 1, "not found"),
-    (
-        "network connect taken user.1",
-        1,
-        "network create --attachable",
-    ),
+    ("network connect taken user.1", 1, "network create --attachable"),
     ("network disconnect taken user.1", 1, "--network-rm taken"),
     ("service create -d --network nowhere web:1", 1, "not found"),
-    (
-        "service create -d --network ingress web:1",
-        1,
-        "publish a port",
-    ),
-    (
-        "service create -d --network wire web:1",
-        1,
-        "--config-from wire",
-    ),
-    (
-        "service create -d --network taken --network taken web:1",
-        1,
-        "twice",
-    ),
-    (
-        "service create -d --publish 8080:80 web:1",
-        1,
-        "service user",
-    ),
-    (
-        "service create -d --publish 1:1 --publish 1:2 web:1",
-        1,
-        "duplicate",
-    ),
-    (
-        "service create -d --publish 192.0.2.999:90:80 web:1",
-        2,
-        "192.0.2.999",
-    ),
+    ("service create -d --network ingress web:1", 1, "publish a port"),
+    ("service create -d --network wire web:1", 1, "--config-from wire"),
+    ("service create -d --network taken --network taken web:1", 1, "twice"),
+    ("service create -d --publish 8080:80 web:1", 1, "service user"),
+    ("service create -d --publish 1:1 --publish 1:2 web:1", 1, "duplicate"),
+    ("service create -d --publish 192.0.2.999:90:80 web:1", 2, "192.0.2.999"),
     ("service create -d --publish 99999:80 web:1", 2, "99999"),
-    (
-        "service create -d --endpoint-mode dnsrr --publish 81:80 web:1",
-        1,
-        "use mode=host",
-    ),
-    (
-        "service create -d --network host --publish 82:80 web:1",
-        1,
-        "routing mesh",
-    ),
-    (
-        "service create -d --dns 0.0.0.0 web:1",
-        1,
-        "use a unicast address",
-    ),
-    (
-        "service create -d --dns-option a,b,c=\u{e9} web:1",
-        1,
-        "such as ndots:2",
-    ),
+    ("service create -d --endpoint-mode dnsrr --publish 81:80 web:1", 1, "use mode=host"),
+    ("service create -d --network host --publish 82:80 web:1", 1, "routing mesh"),
+    ("service create -d --dns 0.0.0.0 web:1", 1, "use a unicast address"),
+    ("service create -d --dns-option a,b,c=\u{e9} web:1", 1, "such as ndots:2"),
     ("service create -d --host db web:1", 2, "NAME:IP"),
-    (
-        "service update -d --publish-add 83:80 --endpoint-mode dnsrr user",
-        1,
-        "mode=host",
-    ),
+    ("service update -d --publish-add 83:80 --endpoint-mode dnsrr user", 1, "mode=host"),
 ];
 
 #[test]
@@ -294,11 +176,7 @@ fn networks() {
     }
     wait_for("the task to run", || {
         let tasks = node.ctl(&["service", "ps", "user", "--format", "{{.CurrentState}}"])?;
-        Ok(if tasks.starts_with("Running") {
-            Ok(())
-        } else {
-            Err(tasks)
-        })
+        Ok(if tasks.starts_with("Running") { Ok(()) } else { Err(tasks) })
     })
     .unwrap();
     let names = |kind| node.ctl(&[kind, "ls", "--format", "{{.Name}}"]).unwrap();
@@ -330,10 +208,9 @@ fn missing_image_rejects_the_task() {
     // Each of the three waits for several attempts to reach the registry.
     std::thread::scope(|scope| {
         // A command that resolves the image fails before a task exists.
-        for line in [
-            "service create --name lost nowhere:9",
-            "service update --image nowhere:9 found",
-        ] {
+        for line in
+            ["service create --name lost nowhere:9", "service update --image nowhere:9 found"]
+        {
             scope.spawn(move || refused(node, &words(line), 1, "no such image: nowhere:9"));
         }
     });
@@ -358,12 +235,7 @@ fn images() {
     let load = |name: &str, bytes: &[u8], expected: &str| {
         let path = lab.dir().join(name);
         std::fs::write(&path, bytes).unwrap();
-        refused(
-            node,
-            &["image", "load", &path.to_string_lossy()],
-            1,
-            expected,
-        );
+        refused(node, &["image", "load", &path.to_string_lossy()], 1, expected);
     };
     load("truncated.tar", &good[..good.len() / 2], "");
     load("empty.tar", b"", "");
@@ -373,24 +245,13 @@ fn images() {
     let middle = lying.len() / 2;
     lying[middle] ^= 0xff;
     load("lying.tar", &lying, "digest");
-    refused(
-        node,
-        &["image", "load", "/no/such/file"],
-        1,
-        "/no/such/file",
-    );
+    refused(node, &["image", "load", "/no/such/file"], 1, "/no/such/file");
     refused(node, &["image", "inspect", "nowhere"], 1, "nowhere");
     let create = words("service create -d --name user web:1");
     node.ctl(&create).unwrap();
-    eventually("a container of the image", || {
-        Ok(!node.pids_of("web")?.is_empty())
-    })
-    .unwrap();
+    eventually("a container of the image", || Ok(!node.pids_of("web")?.is_empty())).unwrap();
     refused(node, &["image", "rm", "web:1"], 1, "use");
-    assert_eq!(
-        node.ctl(&["image", "ls", "-q", "--no-trunc"]).unwrap(),
-        before
-    );
+    assert_eq!(node.ctl(&["image", "ls", "-q", "--no-trunc"]).unwrap(), before);
 }
 
 #[test]
@@ -410,9 +271,6 @@ fn second_daemon_on_same_directory_is_rejected() {
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(
-        stderr.contains("in use") || stderr.contains("already"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("in use") || stderr.contains("already"), "{stderr}");
     node.ctl(&["info"]).unwrap();
 }

@@ -21,10 +21,7 @@ struct Runner<'a> {
 impl<'a> Runner<'a> {
     fn new(lab: &'a Lab) -> Self {
         std::fs::create_dir_all(lab.dir().join("root")).unwrap();
-        Self {
-            lab,
-            token: String::new(),
-        }
+        Self { lab, token: String::new() }
     }
 
     /// Replaces names, addresses and paths of the documentation with those of the lab.
@@ -70,10 +67,8 @@ impl<'a> Runner<'a> {
 
     /// Runs the service until it has written a file.
     fn run_service(&self, node: &Node, command: &str) -> String {
-        let mut child = prepare(node, self.lab, "sh")
-            .args(["-c", &format!("exec {command}")])
-            .spawn()
-            .unwrap();
+        let mut child =
+            prepare(node, self.lab, "sh").args(["-c", &format!("exec {command}")]).spawn().unwrap();
         let written = wait_for("the first backup", || {
             let files = std::fs::read_dir(self.lab.dir().join("root"))?.flatten();
             let mut names = files.filter_map(|file| file.file_name().into_string().ok());
@@ -188,17 +183,13 @@ mod slow {
         wait_nodes(lab.node(0), 5, 3);
 
         // A certificate that expires while the node is off.
-        lab.node(0)
-            .ctl(&["update", "--cert-expiry", "10s"])
-            .unwrap();
+        lab.node(0).ctl(&["update", "--cert-expiry", "10s"]).unwrap();
         lab.node(0).ctl(&["swarm", "ca", "--rotate"]).unwrap();
         lab.node(1).stop_daemon(15).unwrap();
         // This takes longer than the validity of the certificate.
         wait_down(lab.node(0));
         lab.node(1).start_daemon().unwrap();
-        lab.node(0)
-            .ctl(&["update", "--cert-expiry", "2160h"])
-            .unwrap();
+        lab.node(0).ctl(&["update", "--cert-expiry", "2160h"]).unwrap();
         wait_nodes(lab.node(0), 5, 3);
         execute(&lab, "troubleshooting.md#Expired certificate");
         execute(&lab, "troubleshooting.md#Lost disk");
@@ -235,19 +226,11 @@ fn application_returns_after_the_loss_of_all_machines() {
     std::fs::create_dir(&context).unwrap();
     std::fs::write(context.join("Dockerfile"), "FROM busybox:1\nCOPY built /\n").unwrap();
     std::fs::write(context.join("built"), "image\n").unwrap();
-    lab.node(1)
-        .run(&format!("build --tag db:1 {}", context.display()));
+    lab.node(1).run(&format!("build --tag db:1 {}", context.display()));
     let manager = lab.node(0);
     manager.run("node update --availability pause n1");
     manager.run("service create --name db --volume db:/data db:1");
-    let write = [
-        "exec",
-        "db.1",
-        "/bin/busybox",
-        "sh",
-        "-c",
-        "echo row > /data/rows",
-    ];
+    let write = ["exec", "db.1", "/bin/busybox", "sh", "-c", "echo row > /data/rows"];
     manager.ctl(&write).unwrap();
 
     let all = steps("backup.md#If all machines are lost");
@@ -255,11 +238,7 @@ fn application_returns_after_the_loss_of_all_machines() {
         all.into_iter().partition(|step| step.machine == 0);
     let mut runner = Runner::new(&lab);
     // The first command of the page creates the key.
-    for step in steps("backup.md#Create backups")
-        .iter()
-        .take(1)
-        .chain(&save)
-    {
+    for step in steps("backup.md#Create backups").iter().take(1).chain(&save) {
         runner.run(step);
     }
     lab.node_mut(0).power_off();
@@ -271,9 +250,7 @@ fn application_returns_after_the_loss_of_all_machines() {
         runner.run(step);
     }
     let files = wait_for("the service", || {
-        let read = lab
-            .node(new)
-            .try_run("exec db.1 /bin/busybox cat /built /data/rows");
+        let read = lab.node(new).try_run("exec db.1 /bin/busybox cat /built /data/rows");
         Ok(read.map_err(|error| error.to_string()))
     });
     assert_eq!(files.unwrap(), "image\nrow\n");
@@ -291,14 +268,8 @@ fn execute(lab: &Lab, page: &str) {
 /// were lost.
 fn execute_backup(lab: &mut Lab) {
     let page = "backup.md";
-    let sections = [
-        "Create backups",
-        "Restore a swarm",
-        "Copy the state directory",
-    ];
-    let all = sections
-        .iter()
-        .flat_map(|section| steps(&format!("{page}#{section}")));
+    let sections = ["Create backups", "Restore a swarm", "Copy the state directory"];
+    let all = sections.iter().flat_map(|section| steps(&format!("{page}#{section}")));
     let (create, restore): (Vec<Step>, Vec<Step>) = all.partition(|step| step.machine == 0);
     let run = |lab: &Lab, steps: Vec<&Step>| {
         assert!(!steps.is_empty());
@@ -340,11 +311,7 @@ fn release_strategies_and_scaling_work_as_written() {
         ("releases.md#Recreate", "converged", "web:1"),
         ("releases.md#Canary", "5% to 1 new task", "web:1"),
         ("releases.md#Blue-green", "100% to 2 new tasks", "web:2"),
-        (
-            "scaling.md#Autoscaling",
-            "2 to 20, 0.5 CPUs per task",
-            "web:2",
-        ),
+        ("scaling.md#Autoscaling", "2 to 20, 0.5 CPUs per task", "web:2"),
         ("scaling.md#Rebalancing", "no task to move", "web:2"),
     ] {
         let output: String = steps(page).iter().map(|step| runner.run(step)).collect();

@@ -35,10 +35,7 @@ impl Terminal {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn();
-        let mut terminal = Self {
-            script: script.unwrap(),
-            device: String::new(),
-        };
+        let mut terminal = Self { script: script.unwrap(), device: String::new() };
         terminal.device = terminal.until("\n").trim().to_owned();
         terminal
     }

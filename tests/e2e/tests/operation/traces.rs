@@ -63,9 +63,7 @@ impl TraceService for Collector {
 impl Collector {
     fn serve(self, listener: TcpListener, stop: oneshot::Receiver<()>) -> Result<()> {
         listener.set_nonblocking(true)?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let incoming = TcpIncoming::from(tokio::net::TcpListener::from_std(listener)?);
             let stopped = async { drop(stop.await) };
@@ -111,16 +109,10 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
             other => panic!("the host is {other:?}"),
         };
         for span in spans.scope_spans.into_iter().flat_map(|it| it.spans) {
-            assert!(
-                span.start_time_unix_nano <= span.end_time_unix_nano,
-                "{span:?}"
-            );
+            assert!(span.start_time_unix_nano <= span.end_time_unix_nano, "{span:?}");
             let trace = traces.entry(span.trace_id).or_default();
-            let received = Span {
-                host: host.clone(),
-                parent: span.parent_span_id,
-                name: span.name,
-            };
+            let received =
+                Span { host: host.clone(), parent: span.parent_span_id, name: span.name };
             trace.insert(span.span_id, received);
         }
         if let Some((id, _)) = traces.iter().find(|(_, trace)| is_complete(trace)) {
@@ -152,10 +144,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     demo.load_images().unwrap();
 
     // A manager that is not the leader receives the requests.
-    let command = |line: &str| {
-        lab.node(1)
-            .ctl_command(&line.split(' ').collect::<Vec<_>>())
-    };
+    let command = |line: &str| lab.node(1).ctl_command(&line.split(' ').collect::<Vec<_>>());
     let create = |name: &str| {
         let [variable, label, argument] = SECRETS;
         command(&format!(
@@ -215,10 +204,7 @@ fn daemon_starts_without_a_supported_collector() {
     lab.install(programs);
     let node = lab.add_node().unwrap();
     lab.node(node).start_daemon().unwrap();
-    let client = format!(
-        "swarmctl --host unix://{}",
-        lab.node(node).socket().display()
-    );
+    let client = format!("swarmctl --host unix://{}", lab.node(node).socket().display());
     let expected = [
         "traces are off error=OTEL_EXPORTER_OTLP_PROTOCOL is \"http/protobuf\": only grpc",
         &format!(

@@ -16,9 +16,7 @@ const CHECKED: &str = "--health-start-period 1h --health-start-interval 200ms";
 /// More waiting services than a node starts at the same time.
 fn waiting() -> Vec<String> {
     let cpus = std::thread::available_parallelism().unwrap().get();
-    (0..cpus * 3)
-        .map(|number| format!("wait{number}"))
-        .collect()
+    (0..cpus * 3).map(|number| format!("wait{number}")).collect()
 }
 
 /// Waits until the tasks of all services are in one of these states.
@@ -71,8 +69,7 @@ fn write(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf {
 
 fn load(lab: &Lab, name: &str, check: &[&str]) {
     let archive = write(lab, name, Path::new(PROGRAM), check);
-    lab.node(0)
-        .run(&format!("image load -i {}", archive.display()));
+    lab.node(0).run(&format!("image load -i {}", archive.display()));
 }
 
 /// Adds an image with a layer that no node has.
@@ -115,20 +112,13 @@ fn waiting_tasks_stop_no_others() {
             format!("{host}/silent/N:1"),
             "Preparing",
         ),
-        (
-            "failing health check",
-            CHECKED,
-            "failing:1".to_owned(),
-            "Starting",
-        ),
+        ("failing health check", CHECKED, "failing:1".to_owned(), "Starting"),
     ];
     for (kind, options, image, state) in kinds {
         println!("{kind}");
         for (number, service) in waiting.iter().enumerate() {
             let image = image.replace('N', &number.to_string());
-            node.run(&format!(
-                "service create -d --name {service} {options} {image}"
-            ));
+            node.run(&format!("service create -d --name {service} {options} {image}"));
         }
         wait_states(node, &waiting, &[state]);
         check_others(node);
@@ -142,18 +132,12 @@ fn waiting_tasks_stop_no_others() {
 fn applications_start_before_their_database() {
     let Some(lab) = lab() else { return };
     let url = "http://database:8080/";
-    load(
-        &lab,
-        "application",
-        &[PROGRAM, "wget", "-q", "-O", "-", url],
-    );
+    load(&lab, "application", &[PROGRAM, "wget", "-q", "-O", "-", url]);
     let (node, waiting) = (lab.node(0), waiting());
     node.run("network create -d overlay back");
     for service in &waiting {
         let create = "service create -d --network back";
-        node.run(&format!(
-            "{create} --name {service} {CHECKED} application:1"
-        ));
+        node.run(&format!("{create} --name {service} {CHECKED} application:1"));
     }
     wait_states(node, &waiting, &["Starting"]);
     // The reason is visible while the containers run.

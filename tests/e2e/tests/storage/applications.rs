@@ -65,12 +65,8 @@ fn wait_page(lab: &Lab, url: (IpAddr, u16, &str), text: &str) -> String {
 fn digests(archive: &Path) -> BTreeSet<String> {
     let mut list = Command::new("tar");
     let list = run(list.arg("--list").arg("--file").arg(archive)).unwrap();
-    let blobs = list
-        .lines()
-        .filter_map(|path| path.strip_prefix("blobs/sha256/"));
-    { blobs.filter(|digest| !digest.is_empty()) }
-        .map(str::to_owned)
-        .collect()
+    let blobs = list.lines().filter_map(|path| path.strip_prefix("blobs/sha256/"));
+    { blobs.filter(|digest| !digest.is_empty()) }.map(str::to_owned).collect()
 }
 
 #[test]
@@ -100,8 +96,7 @@ fn skopeo_and_swarm_exchange_identical_images() {
     assert_eq!(digests(&pushed), digests(&ours));
 
     let path = saved.display();
-    lab.node(0)
-        .run(&format!("image save --output {path} web:1"));
+    lab.node(0).run(&format!("image save --output {path} web:1"));
     skopeo(&lab, &to_archive(&saved), &to_archive(&copied));
     assert_eq!(digests(&copied), digests(&ours));
     // The other format in the archive has no manifest. The configuration lists the layers.

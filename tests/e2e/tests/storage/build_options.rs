@@ -25,24 +25,11 @@ impl User<'_> {
     fn try_run(&self, script: &str) -> (bool, String) {
         let node = self.lab.node(0);
         let mut command = std::process::Command::new("sh");
-        command.args([
-            "-ec",
-            &format!("exec 2>&1\n{FUNCTIONS}\ncd \"$WORK\"\n{script}"),
-        ]);
-        command
-            .env("CTL", &self.lab.programs().swarmctl)
-            .env("SOCKET", node.socket());
-        command
-            .env("WORK", &self.directory)
-            .env("DOCKER_CONFIG", &self.directory);
-        let output = command
-            .env("WORKER", self.lab.node(1).name())
-            .output()
-            .unwrap();
-        (
-            output.status.success(),
-            String::from_utf8_lossy(&output.stdout).into_owned(),
-        )
+        command.args(["-ec", &format!("exec 2>&1\n{FUNCTIONS}\ncd \"$WORK\"\n{script}")]);
+        command.env("CTL", &self.lab.programs().swarmctl).env("SOCKET", node.socket());
+        command.env("WORK", &self.directory).env("DOCKER_CONFIG", &self.directory);
+        let output = command.env("WORKER", self.lab.node(1).name()).output().unwrap();
+        (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     #[track_caller]
@@ -63,15 +50,10 @@ fn builds_use_other_nodes_caches_and_outputs() {
     let base = lab.dir().join("busybox.tar");
     std::fs::write(&base, harness::busybox::archive(&[]).unwrap()).unwrap();
     for node in lab.nodes() {
-        node.ctl(&["image", "import", &base.to_string_lossy(), "busybox"])
-            .unwrap();
+        node.ctl(&["image", "import", &base.to_string_lossy(), "busybox"]).unwrap();
     }
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-    let user = User {
-        directory: lab.dir().join("user"),
-        lab: &lab,
-        registry: registry.host(),
-    };
+    let user = User { directory: lab.dir().join("user"), lab: &lab, registry: registry.host() };
     std::fs::create_dir_all(user.directory.join("app")).unwrap();
     // Each run of the program has another result.
     let text = "FROM busybox AS first\nRUN cat /proc/sys/kernel/random/uuid >/id\n\
@@ -107,42 +89,26 @@ fn builds_use_other_nodes_caches_and_outputs() {
 
 #[test]
 fn builds_do_not_fill_the_disk() {
-    let host = HostOptions {
-        state_disk_mib: Some(256),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
     let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
     let (node, path) = (lab.node(0), lab.dir().join("context"));
     std::fs::create_dir(&path).unwrap();
-    std::fs::write(
-        path.join("base.tar"),
-        harness::busybox::archive(&[]).unwrap(),
-    )
-    .unwrap();
+    std::fs::write(path.join("base.tar"), harness::busybox::archive(&[]).unwrap()).unwrap();
     let build = |program: &str| {
         let text = format!("FROM scratch\nADD base.tar /\nRUN {program}");
         std::fs::write(path.join("Dockerfile"), text).unwrap();
         node.ctl(&["build", &path.to_string_lossy()])
     };
     let error = build("cat /dev/zero >/large; sleep 1000").unwrap_err();
-    assert!(
-        format!("{error:#}").contains("disk is nearly full"),
-        "{error:#}"
-    );
-    wait_for("the next build", || {
-        Ok(build("true").map_err(|it| it.to_string()))
-    })
-    .unwrap();
+    assert!(format!("{error:#}").contains("disk is nearly full"), "{error:#}");
+    wait_for("the next build", || Ok(build("true").map_err(|it| it.to_string()))).unwrap();
 }
 
 fn archive_is_a_context(user: &User) {
-    user.run(
-        "tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)",
-        &[],
-    );
+    user.run("tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)", &[]);
 }
 
 fn results_are_written_as_files_and_archives(user: &User) {
@@ -167,10 +133,7 @@ fn copy_of_directories_by_pattern_gets_a_hint(user: &User) {
 
 fn check_fails_with_its_warnings(user: &User) {
     let script = "echo 'FROM busybox AS B' | fails ctl build --check -";
-    user.run(
-        script,
-        &["WARNING: StageNameCasing", "1 | >>> FROM busybox AS B"],
-    );
+    user.run(script, &["WARNING: StageNameCasing", "1 | >>> FROM busybox AS B"]);
 }
 
 fn other_node_uses_the_cache_of_the_manager(user: &User) {
@@ -179,22 +142,13 @@ fn other_node_uses_the_cache_of_the_manager(user: &User) {
         "ctl build --node $WORKER --cache-from type=node,name={manager} -t app:2 -o same app; cmp same/id out/id"
     );
     user.run(&script, &[]);
-    user.lab
-        .node(1)
-        .ctl(&["image", "inspect", "app:2"])
-        .unwrap();
+    user.lab.node(1).ctl(&["image", "inspect", "app:2"]).unwrap();
 }
 
 fn constraints_select_the_node(user: &User) {
     let script = "ctl build --constraint node.role==worker --no-cache -o other app; fails cmp other/id out/id";
-    user.run(
-        script,
-        &[&format!("Building on node {}", user.lab.node(1).name())],
-    );
-    user.run(
-        "fails ctl build --constraint node.labels.a==b app",
-        &["no active node"],
-    );
+    user.run(script, &[&format!("Building on node {}", user.lab.node(1).name())]);
+    user.run("fails ctl build --constraint node.labels.a==b app", &["no active node"]);
 }
 
 fn other_node_refuses_insecure_steps(user: &User) {
@@ -206,10 +160,7 @@ fn other_node_refuses_insecure_steps(user: &User) {
 
 fn exported_cache_replaces_the_pruned_one(user: &User) {
     let cache = format!("{}/cache:1", user.registry);
-    for (to, from) in [
-        ("type=local,dest=cache", "type=local,src=cache"),
-        (&cache, &cache),
-    ] {
+    for (to, from) in [("type=local,dest=cache", "type=local,src=cache"), (&cache, &cache)] {
         let script = format!(
             "ctl build --iidfile before --cache-from {from} --cache-to {to} app; ctl builder prune -f
             ctl build --iidfile after --cache-from {from} app; cmp before after"
@@ -249,10 +200,7 @@ fn write_failing_dockerfile(user: &User) {
 
 fn failed_step_shows_its_output_and_line(user: &User) {
     write_failing_dockerfile(user);
-    user.run(
-        "fails ctl build -q -f failing app",
-        &["reason", "failing:3", "exit code: 1"],
-    );
+    user.run("fails ctl build -q -f failing app", &["reason", "failing:3", "exit code: 1"]);
 }
 
 fn failed_step_opens_a_shell(user: &User) {
@@ -293,18 +241,11 @@ secrets:
         );
         let runs = || {
             let (_, output) = user.try_run("ctl exec shop_web cat /f");
-            Ok(if output.trim() == version {
-                Ok(())
-            } else {
-                Err(output)
-            })
+            Ok(if output.trim() == version { Ok(()) } else { Err(output) })
         };
         wait_for("the new image runs", runs).unwrap();
     }
-    let plan = user.run(
-        "ctl stack plan",
-        &["shop_web: updated", "(new build)", "1 start"],
-    );
+    let plan = user.run("ctl stack plan", &["shop_web: updated", "(new build)", "1 start"]);
     assert!(!plan.contains("Labels"), "{plan}");
     assert_eq!(user.run("ctl secret ls -q", &[]), "");
     let script = "sed -i /deploy/d compose.yaml; echo four >app/f; ctl compose up -d; ctl compose exec web cat /f";

@@ -20,14 +20,7 @@ fn built_image_runs_on_every_node() {
         std::fs::write(context.join("Dockerfile"), text).unwrap();
         let id = lab.dir().join("id");
         let (name, path) = (format!("web:{version}"), context.to_string_lossy());
-        let build = [
-            "build",
-            "-t",
-            &name,
-            "--iidfile",
-            &id.to_string_lossy(),
-            &path,
-        ];
+        let build = ["build", "-t", &name, "--iidfile", &id.to_string_lossy(), &path];
         lab.node(1).ctl(&build).unwrap();
         std::fs::read_to_string(id).unwrap()
     };
@@ -42,18 +35,8 @@ fn built_image_runs_on_every_node() {
     let names = std::fs::read_dir(&output).unwrap();
     let names: Vec<_> = names.map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names, ["web"], "an image without a command is exported");
-    let create = [
-        "service",
-        "create",
-        "--detach",
-        "--network",
-        "host",
-        "--mode",
-        "global",
-    ];
-    lab.node(0)
-        .ctl(&[&create[..], &["--name", "web", "web:1"]].concat())
-        .unwrap();
+    let create = ["service", "create", "--detach", "--network", "host", "--mode", "global"];
+    lab.node(0).ctl(&[&create[..], &["--name", "web", "web:1"]].concat()).unwrap();
     let answers = |version: &str| {
         wait_for(&format!("version {version} on all nodes"), || {
             for node in [0, 1] {

@@ -96,18 +96,12 @@ fn deletions_keep_everything_else() {
 
 fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
     let mounts = "-v named:/named -v /bin";
-    ctl(
-        node,
-        &format!("run --rm --network none {mounts} {BUSYBOX} true"),
-    );
+    ctl(node, &format!("run --rm --network none {mounts} {BUSYBOX} true"));
     eventually("the removal", || Ok(list(node, CONTAINERS) == "web")).unwrap();
     assert_eq!(list(node, VOLUMES), "data named");
     for front in FrontEnd::ALL {
         ctl(node, &format!("{CREATE} --name one {mounts} busybox:1"));
-        ctl(
-            node,
-            &format!("{CREATE} --name two --volumes-from one busybox:1"),
-        );
+        ctl(node, &format!("{CREATE} --name two --volumes-from one busybox:1"));
         front.run(node, "rm -v one", "DELETE /containers/one?v=1");
         front.run(node, "rm two", "DELETE /containers/two");
         assert_eq!(list(node, VOLUMES), "* data named", "{front:?}");
@@ -120,26 +114,17 @@ fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
 
 fn link_removal_keeps_both_containers(node: &Node) {
     ctl(node, "create --name one busybox:1");
-    ctl(
-        node,
-        "create --name two --link one:a --link one:b busybox:1",
-    );
+    ctl(node, "create --name two --link one:a --link one:b busybox:1");
     ctl(node, "rm --link two/a");
     FrontEnd::DockerApi.run(node, "", "DELETE /containers/two/b?link=1");
     assert_eq!(ctl(node, "rm one two"), "one\ntwo");
 }
 
 fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
-    ctl(
-        node,
-        "run -d --network none --name runs -v named:/named busybox:1",
-    );
+    ctl(node, "run -d --network none --name runs -v named:/named busybox:1");
     ctl(node, &format!("{CREATE} --name protected keep"));
     for front in FrontEnd::ALL {
-        ctl(
-            node,
-            &format!("{CREATE} --name idle -v /anonymous busybox:1"),
-        );
+        ctl(node, &format!("{CREATE} --name idle -v /anonymous busybox:1"));
         let call = r#"POST /containers/prune?filters={"until":["1h"]}"#;
         front.run(node, "container prune -f --filter until=1h", call);
         assert_eq!(list(node, CONTAINERS), "idle protected runs web");
@@ -166,10 +151,7 @@ fn volume_prune_keeps_named_used_and_external_volumes(node: &Node) {
     assert!(refused.contains("in use by container runs"), "{refused}");
     let bind = "-o type=none -o o=bind -o device=";
     let directory = node.dir().join("context");
-    ctl(
-        node,
-        &format!("volume create {bind}{} bind", directory.display()),
-    );
+    ctl(node, &format!("volume create {bind}{} bind", directory.display()));
     ctl(node, "volume create --label keep protected");
     for front in FrontEnd::ALL {
         ctl(node, "volume create idle");
@@ -177,11 +159,7 @@ fn volume_prune_keeps_named_used_and_external_volumes(node: &Node) {
         assert_eq!(list(node, VOLUMES), "bind data idle named protected");
         let call = r#"POST /v1.41/volumes/prune?filters={"label!":["keep"]}"#;
         front.run(node, "volume prune -af --filter label!=keep", call);
-        assert_eq!(
-            list(node, VOLUMES),
-            "bind data named protected",
-            "{front:?}"
-        );
+        assert_eq!(list(node, VOLUMES), "bind data named protected", "{front:?}");
         assert!(!front.attempt(node, "volume rm -f data", "DELETE /volumes/data?force=1"));
     }
     ctl(node, "volume rm bind");
@@ -212,10 +190,7 @@ fn image_prune_keeps_what_is_named_protected_or_used(node: &Node) {
 
 fn system_prune_keeps_named_volumes_and_what_is_used(node: &Node) {
     ctl(node, "volume create -o type=tmpfs -o device=tmpfs memory");
-    ctl(
-        node,
-        &format!("{CREATE} --name protected -v /anonymous keep"),
-    );
+    ctl(node, &format!("{CREATE} --name protected -v /anonymous keep"));
     ctl(node, "system prune -af --filter label!=keep");
     assert_eq!(list(node, CONTAINERS), "protected runs web");
     assert_eq!(list(node, IMAGES), "<none> busybox keep");
@@ -231,10 +206,7 @@ fn system_prune_keeps_named_volumes_and_what_is_used(node: &Node) {
 }
 
 fn service_removal_keeps_what_the_service_used(node: &Node) {
-    ctl(
-        node,
-        "service create -d --replicas 0 --no-resolve-image --name web2 app",
-    );
+    ctl(node, "service create -d --replicas 0 --no-resolve-image --name web2 app");
     ctl(node, "service rm web");
     eventually("the removal", || Ok(list(node, CONTAINERS) == "runs")).unwrap();
     // The name is now the start of another one.

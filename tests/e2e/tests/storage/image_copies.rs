@@ -16,8 +16,7 @@ fn build(lab: &Lab, node: usize, version: &str) -> String {
     );
     std::fs::write(context.join("Dockerfile"), text).unwrap();
     let (file, path) = (id.display(), context.display());
-    lab.node(node)
-        .run(&format!("build -t localhost/web:1 --iidfile {file} {path}"));
+    lab.node(node).run(&format!("build -t localhost/web:1 --iidfile {file} {path}"));
     std::fs::read_to_string(&id).unwrap().trim().to_owned()
 }
 
@@ -36,14 +35,9 @@ fn has_image(node: &Node, id: &str) -> bool {
 /// Waits until this number of running nodes have an image.
 fn wait_copies(lab: &Lab, id: &str, count: usize) {
     wait_for(&format!("{count} copies of {id}"), || {
-        let holders = lab
-            .nodes()
-            .iter()
-            .filter(|node| node.is_on() && has_image(node, id));
+        let holders = lab.nodes().iter().filter(|node| node.is_on() && has_image(node, id));
         let holders: Vec<&str> = holders.map(Node::name).collect();
-        Ok((holders.len() >= count)
-            .then_some(())
-            .ok_or_else(|| holders.join(", ")))
+        Ok((holders.len() >= count).then_some(()).ok_or_else(|| holders.join(", ")))
     })
     .unwrap();
 }
@@ -70,10 +64,7 @@ fn built_service_runs_again_after_its_node_loses_power() {
     let constraint = format!("node.hostname=={}", lab.node(3).name());
     create(lab.node(0), &format!("--constraint {constraint}"));
     let mut others = lab.nodes()[..3].iter();
-    assert!(
-        others.any(|node| has_image(node, &first)),
-        "the command waits for the second copy"
-    );
+    assert!(others.any(|node| has_image(node, &first)), "the command waits for the second copy");
     wait_copies(&lab, &first, 3);
     assert!(has_image(lab.node(0), &first), "managers come first");
     lab.node(0).run("image prune --all --force");
@@ -82,15 +73,12 @@ fn built_service_runs_again_after_its_node_loses_power() {
     // The copy on the manager has no tag, so the name means the new image.
     let second = build(&lab, 3, "2");
     eventually("the new image to be reported and copied", || {
-        lab.node(0)
-            .try_run("service update --image localhost/web:1 web")?;
+        lab.node(0).try_run("service update --image localhost/web:1 web")?;
         Ok(has_image(lab.node(0), &second))
     })
     .unwrap();
     wait_version(&lab, "2");
-    lab.node(0).run(&format!(
-        "service update --detach --constraint-rm {constraint} web"
-    ));
+    lab.node(0).run(&format!("service update --detach --constraint-rm {constraint} web"));
     lab.node_mut(3).power_off();
     wait_version(&lab, "2");
     for id in [&first, &second] {

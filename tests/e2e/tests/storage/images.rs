@@ -50,13 +50,8 @@ fn image_is_downloaded_once_per_cluster() {
     wait_replicas(&lab, "web", "3/3");
     // The manager reads the configuration. One node downloads the configuration and the layer.
     assert_eq!(downloads(&registry), 3);
-    let pinned = [
-        "service",
-        "inspect",
-        "web",
-        "--format",
-        "{{.Spec.TaskTemplate.ContainerSpec.Image}}",
-    ];
+    let pinned =
+        ["service", "inspect", "web", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Image}}"];
     let pinned = lab.node(0).ctl(&pinned).unwrap();
     assert!(pinned.starts_with(&format!("{image}@sha256:")), "{pinned}");
 
@@ -115,10 +110,7 @@ fn unknown_image_is_reported_before_service_creation() {
     let image = format!("{}/nope:1", registry.host());
     let error = lab.node(0).ctl(&["service", "create", &image]).unwrap_err();
     let error = format!("{error:#}");
-    assert!(
-        error.contains(&format!("No such image: {image}")),
-        "{error}"
-    );
+    assert!(error.contains(&format!("No such image: {image}")), "{error}");
     let services = lab.node(0).ctl(&["service", "ls", "--quiet"]).unwrap();
     assert_eq!(services, "");
 }
@@ -129,10 +121,7 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
-    let settings = Settings {
-        auth: Auth::Bearer,
-        ..Settings::default()
-    };
+    let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(&lab, settings).unwrap();
     let image = registry.add("team/web:1", &example(&lab, "1")).unwrap();
     let other = registry.add("team/web:2", &example(&lab, "2")).unwrap();
@@ -145,51 +134,27 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
         lab.node(0).socket().display(),
         registry.host(),
     );
-    let login = lab.outside(|| {
-        Ok(std::process::Command::new("sh")
-            .args(["-c", &login])
-            .output()?)
-    });
+    let login =
+        lab.outside(|| Ok(std::process::Command::new("sh").args(["-c", &login]).output()?));
     let login = login.unwrap();
     assert!(login.status.success(), "{login:?}");
     create(&lab, "--name web --mode global", &image);
     wait_replicas(&lab, "web", "2/2");
-    lab.node(0)
-        .ctl(&["registry", "logout", &registry.host()])
-        .unwrap();
+    lab.node(0).ctl(&["registry", "logout", &registry.host()]).unwrap();
 
     let docker = lab.dir().join("docker");
     std::fs::create_dir(&docker).unwrap();
     // The base64 encoding of `alice:secret`.
-    let config = format!(
-        r#"{{"auths":{{"{}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#,
-        registry.host()
-    );
+    let config = format!(r#"{{"auths":{{"{}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#, registry.host());
     std::fs::write(docker.join("config.json"), config).unwrap();
-    let words = [
-        "service",
-        "update",
-        "-d",
-        "--with-registry-auth",
-        "--image",
-        &other,
-        "web",
-    ];
-    let update = lab
-        .node(0)
-        .ctl_command(&words)
-        .env("DOCKER_CONFIG", &docker)
-        .output();
+    let words = ["service", "update", "-d", "--with-registry-auth", "--image", &other, "web"];
+    let update = lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &docker).output();
     let update = update.unwrap();
     assert!(update.status.success(), "{update:?}");
     for node in lab.nodes() {
         wait_for("version 2", || {
             let page = lab.fetch(node.address(), WEB_PORT, "/").unwrap_or_default();
-            Ok(if page.contains("version 2") {
-                Ok(())
-            } else {
-                Err(page)
-            })
+            Ok(if page.contains("version 2") { Ok(()) } else { Err(page) })
         })
         .unwrap();
     }

@@ -36,9 +36,7 @@ fn commands_follow_tasks_and_keep_their_data() {
     let create = "service create -d --name db --stop-signal KILL --env NODE={{.Node.Hostname}} \
                   --constraint node.role==manager busybox:1";
     succeeds(manager, create, "");
-    let (exec, on) = ("exec db.1 /bin/busybox env", |node: &Node| {
-        format!("NODE={}", node.name())
-    });
+    let (exec, on) = ("exec db.1 /bin/busybox env", |node: &Node| format!("NODE={}", node.name()));
     until(manager, exec, &on(manager));
 
     // The manager still has the container of the previous task.
@@ -49,30 +47,18 @@ fn commands_follow_tasks_and_keep_their_data() {
     succeeds(worker, exec, &on(worker));
     let tasks = "service ps --no-trunc --format {{.Node}}:{{.CurrentState}}:{{.Error}} db";
     until(manager, tasks, &format!("{name}:Running"));
-    succeeds(
-        manager,
-        "service update -d --constraint-rm node.role==worker db",
-        "",
-    );
+    succeeds(manager, "service update -d --constraint-rm node.role==worker db", "");
 
     let warning = format!("service db will stay down: waiting for volume data on node {name}");
     let drain = format!("node update --availability drain {name}");
     succeeds(manager, &format!("{drain} --plan"), &warning);
-    succeeds(
-        manager,
-        &format!("node inspect -f {{{{.Spec.Availability}}}} {name}"),
-        "active",
-    );
+    succeeds(manager, &format!("node inspect -f {{{{.Spec.Availability}}}} {name}"), "active");
     succeeds(manager, &format!("{drain} --wait"), &warning);
     let (is_success, text) = run(worker, "inspect --type container db.1");
     assert!(!is_success && text.contains("on a manager"), "{text}");
 
     succeeds(worker, "leave", "");
-    until(
-        manager,
-        &format!("node rm {name}"),
-        "keep waiting for volume data",
-    );
+    until(manager, &format!("node rm {name}"), "keep waiting for volume data");
     let status = until(manager, tasks, "which was removed");
     let command = status.split('`').nth(1).unwrap();
     succeeds(manager, command.strip_prefix("swarmctl ").unwrap(), "data");

@@ -191,10 +191,7 @@ fn refusals_install_nothing(node: &Node, publisher: &Publisher) {
     }
     let interface = json!({"socket": "a.sock", "types": ["docker.logdriver/1.0"]});
     let logs = publisher.push("logs", &json!({"interface": interface}));
-    publisher
-        .registry
-        .inner()
-        .push("web", "latest", &TestImage::new());
+    publisher.registry.inner().push("web", "latest", &TestImage::new());
     for (arguments, expected) in [
         (logs, "only volume plugins"),
         (publisher.name("web"), "is not a plugin"),

@@ -70,20 +70,13 @@ fn wait_replicas(node: &Node, replicas: &str) {
 pub(super) fn wait_files(node: &Node, layers: usize, documents: usize) {
     let images = node.state_dir().join("images");
     let count = |dir: &Path| std::fs::read_dir(dir).map(Iterator::count);
-    let expected = [
-        ("tmp", 0),
-        ("partial", 0),
-        ("layers", layers),
-        ("blobs", documents),
-    ];
+    let expected = [("tmp", 0), ("partial", 0), ("layers", layers), ("blobs", documents)];
     wait_for("no other files", || {
         let mut found = Vec::new();
         for (dir, _) in expected {
             found.push((dir, count(&images.join(dir))?));
         }
-        Ok((found == expected)
-            .then_some(())
-            .ok_or(format!("{found:?}")))
+        Ok((found == expected).then_some(()).ok_or(format!("{found:?}")))
     })
     .unwrap();
 }
@@ -108,10 +101,7 @@ mod slow {
     fn pull_continues_after_full_disk() {
         /// Space for the archive of the layer, but not for its files as well.
         const FREE_BYTES: u64 = 48 << 20;
-        let host = HostOptions {
-            state_disk_mib: Some(256),
-            ..HostOptions::default()
-        };
+        let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
         let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
             return;
         };
@@ -130,9 +120,7 @@ mod slow {
         eventually("free space", || {
             let images = node.state_dir().join("images");
             let is_empty = |dir: &str| images.join(dir).read_dir().is_ok_and(|it| it.count() == 0);
-            let is_empty = ["tmp", "partial", "layers", "blobs"]
-                .into_iter()
-                .all(is_empty);
+            let is_empty = ["tmp", "partial", "layers", "blobs"].into_iter().all(is_empty);
             Ok(is_empty && free_bytes(node) + (8 << 20) > FREE_BYTES)
         })
         .unwrap();
@@ -160,9 +148,7 @@ mod slow {
         lab.node(killed).start_daemon().unwrap();
         lab.node(lost).plug(false).unwrap();
         registry.inner().clear_faults();
-        let other = (0..3)
-            .find(|index| ![killed, lost].contains(index))
-            .unwrap();
+        let other = (0..3).find(|index| ![killed, lost].contains(index)).unwrap();
         for index in [killed, other] {
             wait_files(lab.node(index), 2, 2);
         }
@@ -178,10 +164,7 @@ mod slow {
 fn full_disk_costs_no_image_of_a_rollback() {
     /// Below the threshold for new tasks, which is 5 %.
     const FREE_BYTES: u64 = 8 << 20;
-    let host = HostOptions {
-        state_disk_mib: Some(256),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
     let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
         return;
     };
@@ -192,16 +175,13 @@ fn full_disk_costs_no_image_of_a_rollback() {
     }
     create(node, "--name large", "web:1");
     wait_replicas(node, "1/1");
-    node.ctl(&["service", "update", "--image", "web:2", "large"])
-        .unwrap();
+    node.ctl(&["service", "update", "--image", "web:2", "large"]).unwrap();
     // No container has used the images for two hours.
     let documents = node.state_dir().join("images/blobs");
     for document in documents.read_dir().unwrap() {
         let document = std::fs::File::open(document.unwrap().path()).unwrap();
         let modified = document.metadata().unwrap().modified().unwrap();
-        document
-            .set_modified(modified - Duration::from_secs(7200))
-            .unwrap();
+        document.set_modified(modified - Duration::from_secs(7200)).unwrap();
     }
     let filler = fill(node, FREE_BYTES);
     create(node, "--name other", "web:2");

@@ -47,9 +47,7 @@ fn is_below(mut pid: u32, ancestors: &[u32]) -> bool {
         }
         let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
-        pid = parent
-            .and_then(|parent| parent.trim().parse().ok())
-            .unwrap_or(0);
+        pid = parent.and_then(|parent| parent.trim().parse().ok()).unwrap_or(0);
     }
     false
 }
@@ -119,10 +117,7 @@ fn files_holding(dir: &Path, needle: &[u8], found: &mut Vec<PathBuf>) {
 fn copies(lab: &Lab, text: &str) -> Vec<String> {
     let mut found = vec![];
     files_holding(lab.dir(), text.as_bytes(), &mut found);
-    let mut copies: Vec<String> = found
-        .iter()
-        .map(|path| path.display().to_string())
-        .collect();
+    let mut copies: Vec<String> = found.iter().map(|path| path.display().to_string()).collect();
     for program in ["swarmd", "swarm-shim"] {
         for pid in named(lab, program) {
             if memory_holds(pid, text.as_bytes()).unwrap_or(false) {
@@ -144,21 +139,11 @@ fn secrets_are_only_on_nodes_that_use_them() {
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.load_images().unwrap();
     let (first, second) = (marker("first"), marker("second"));
-    assert!(
-        memory_holds(std::process::id(), first.as_bytes()).unwrap(),
-        "the search works"
-    );
+    assert!(memory_holds(std::process::id(), first.as_bytes()).unwrap(), "the search works");
 
     ctl_with(demo.lab, &["secret", "create", "db", "-"], &first).unwrap();
     let template = "user={{.Service.Name}} password={{secret \"db\"}}\n";
-    let create = [
-        "config",
-        "create",
-        "--template-driver",
-        "golang",
-        "app.conf",
-        "-",
-    ];
+    let create = ["config", "create", "--template-driver", "golang", "app.conf", "-"];
     ctl_with(demo.lab, &create, template).unwrap();
     let create = "service create -d --name one --secret db \
                   --secret source=db,target=/etc/app/pw,uid=33,gid=34,mode=0400 \
@@ -171,32 +156,18 @@ fn secrets_are_only_on_nodes_that_use_them() {
     let read = |path: &str| fs::read_to_string(seen(lab, path).unwrap()).unwrap();
     assert_eq!(read("/run/secrets/db"), first);
     assert_eq!(read("/etc/app/pw"), first);
-    assert_eq!(
-        read("/etc/app/app.conf"),
-        format!("user=one password={first}\n")
-    );
+    assert_eq!(read("/etc/app/app.conf"), format!("user=one password={first}\n"));
     let file = fs::metadata(seen(lab, "/etc/app/pw").unwrap()).unwrap();
-    assert_eq!(
-        (file.mode() & 0o7777, file.uid(), file.gid()),
-        (0o400, 33, 34)
-    );
+    assert_eq!((file.mode() & 0o7777, file.uid(), file.gid()), (0o400, 33, 34));
     let file = fs::metadata(seen(lab, "/run/secrets/db").unwrap()).unwrap();
-    assert_eq!(
-        (file.mode() & 0o7777, file.uid(), file.gid()),
-        (0o444, 0, 0)
-    );
+    assert_eq!((file.mode() & 0o7777, file.uid(), file.gid()), (0o444, 0, 0));
     let pid = named(lab, "web")[0];
     let mounts = fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap();
     for target in ["/run/secrets", "/etc/app/pw", "/etc/app/app.conf"] {
-        let mount = mounts
-            .lines()
-            .find(|line| line.split(' ').nth(4) == Some(target));
+        let mount = mounts.lines().find(|line| line.split(' ').nth(4) == Some(target));
         let mount = mount.unwrap_or_else(|| panic!("{target} in\n{mounts}"));
         assert!(mount.contains(" ro,nosuid,nodev,noexec"), "{mount}");
-        assert!(
-            mount.contains(" - tmpfs ") || mount.contains(" - ramfs "),
-            "{mount}"
-        );
+        assert!(mount.contains(" - tmpfs ") || mount.contains(" - ramfs "), "{mount}");
     }
     assert_eq!(copies(lab, &first), Vec::<String>::new(), "while it runs");
 
@@ -205,10 +176,7 @@ fn secrets_are_only_on_nodes_that_use_them() {
     let pid = named(lab, "web");
     let store = ["secret", "update", "--no-restart", "db", "-"];
     ctl_with(lab, &store, &second).unwrap();
-    assert_eq!(
-        (read("/run/secrets/db"), named(lab, "web")),
-        (first.clone(), pid)
-    );
+    assert_eq!((read("/run/secrets/db"), named(lab, "web")), (first.clone(), pid));
     ctl_with(lab, &["secret", "update", "--service", "one", "db"], "").unwrap();
     assert_eq!(read("/run/secrets/db"), second);
     lab.node(0).ctl(&["service", "rollback", "one"]).unwrap();
@@ -222,23 +190,12 @@ fn secrets_are_only_on_nodes_that_use_them() {
     }
     assert_eq!(read("/run/secrets/db"), first);
 
-    let refused = lab
-        .node(0)
-        .ctl(&["secret", "rm", "db"])
-        .unwrap_err()
-        .to_string();
-    assert!(
-        refused.contains("in use by the following service: one"),
-        "{refused}"
-    );
+    let refused = lab.node(0).ctl(&["secret", "rm", "db"]).unwrap_err().to_string();
+    assert!(refused.contains("in use by the following service: one"), "{refused}");
     lab.node(0).ctl(&["service", "rm", "one"]).unwrap();
     wait_for("the container to be gone", || {
         let left = named(lab, "web");
-        Ok(if left.is_empty() {
-            Ok(())
-        } else {
-            Err(format!("{left:?}"))
-        })
+        Ok(if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) })
     })
     .unwrap();
     for text in [&first, &second] {

@@ -58,11 +58,7 @@ fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
         format!("service ps --no-trunc --format {{{{.CurrentState}}}}:{{{{.Error}}}} {service}");
     let tasks = wait_for(&format!("{text:?} for {service}"), || {
         let tasks = ctl(lab, 0, &ps)?;
-        Ok(if tasks.contains(text) {
-            Ok(tasks)
-        } else {
-            Err(tasks)
-        })
+        Ok(if tasks.contains(text) { Ok(tasks) } else { Err(tasks) })
     });
     tasks.unwrap()
 }
@@ -70,18 +66,12 @@ fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
 #[track_caller]
 fn is_refused(lab: &Lab, service: &str, reason: &str) {
     let tasks = wait_tasks(lab, service, reason);
-    assert!(
-        tasks.contains("Rejected") && !tasks.contains("Running"),
-        "{tasks}"
-    );
+    assert!(tasks.contains("Rejected") && !tasks.contains("Running"), "{tasks}");
 }
 
 /// The user has the password `secret` of `alice` for it.
 fn private_registry(lab: &Lab) -> LabRegistry {
-    let settings = Settings {
-        auth: Auth::Bearer,
-        ..Settings::default()
-    };
+    let settings = Settings { auth: Auth::Bearer, ..Settings::default() };
     let registry = LabRegistry::start(lab, settings).unwrap();
     let host = registry.host();
     let config = format!(r#"{{"auths":{{"{host}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#);
@@ -102,12 +92,7 @@ fn nodes_run_only_signed_images() {
     let login = format!("registry login -u alice --password-stdin {host}");
     run(command(&lab, 0, &login).stdin(File::open(password).unwrap())).unwrap();
 
-    let trusted = ctl(
-        &lab,
-        0,
-        &format!("update --trusted-key {host}/team=cosign.pub"),
-    )
-    .unwrap();
+    let trusted = ctl(&lab, 0, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
     let line = trusted.lines().last().unwrap();
     let line = line.strip_prefix("Trusted key ").unwrap();
     let (id, scope) = line.split_once(" for ").unwrap();
@@ -129,22 +114,13 @@ fn nodes_run_only_signed_images() {
     ctl(&lab, 1, &format!("image pull {unsigned}")).unwrap();
     let mount = format!("--mount type=image,source={unsigned},target=/data {free}");
     create(&lab, "mounting", &mount);
-    is_refused(
-        &lab,
-        "mounting",
-        &format!("image is not signed: {unsigned}"),
-    );
+    is_refused(&lab, "mounting", &format!("image is not signed: {unsigned}"));
     ctl(&lab, 0, &format!("update --trusted-key-rm {id}")).unwrap();
     wait_tasks(&lab, "mounting", "Running");
 
     // A key without a scope applies to an ID too. Tasks that run are not stopped.
     ctl(&lab, 0, "update --trusted-key cosign.pub").unwrap();
-    let image = ctl(
-        &lab,
-        1,
-        &format!("image inspect --format {{{{.Id}}}} {unsigned}"),
-    )
-    .unwrap();
+    let image = ctl(&lab, 1, &format!("image inspect --format {{{{.Id}}}} {unsigned}")).unwrap();
     create(&lab, "nameless", &format!("--no-resolve-image {image}"));
     is_refused(&lab, "nameless", "image is not signed: sha256:");
     wait_tasks(&lab, "free", "Running");
@@ -153,23 +129,11 @@ fn nodes_run_only_signed_images() {
 fn wrong_requests_are_refused(lab: &Lab) {
     for (line, reason) in [
         ("update --trusted-key cosign.key", "expected a public key"),
-        (
-            "update --trusted-key team/web:1=cosign.pub",
-            "invalid scope",
-        ),
+        ("update --trusted-key team/web:1=cosign.pub", "invalid scope"),
         ("update --trusted-key-rm 123", "no trusted key has the ID"),
-        (
-            "image sign --key cosign.key none:1",
-            "No such image: none:1",
-        ),
-        (
-            "image sign --key cosign.pub none:1",
-            "expected a private key",
-        ),
-        (
-            "image verify none:1",
-            "the swarm has no trusted key for none:1",
-        ),
+        ("image sign --key cosign.key none:1", "No such image: none:1"),
+        ("image sign --key cosign.pub none:1", "expected a private key"),
+        ("image verify none:1", "the swarm has no trusted key for none:1"),
     ] {
         fails(lab, line, reason);
     }
@@ -181,11 +145,7 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key: &str)
     ctl(lab, 0, &format!("image push {image}")).unwrap();
     fails(lab, &format!("image verify {image}"), "is not signed");
     create(lab, "pushed", &image);
-    is_refused(
-        lab,
-        "pushed",
-        &format!("image is not signed: {image}@sha256:"),
-    );
+    is_refused(lab, "pushed", &format!("image is not signed: {image}@sha256:"));
     is_refused(lab, "pushed", &format!("needs a signature of key {key}"));
     ctl(lab, 0, &format!("image push --sign-by openssl.key {image}")).unwrap();
     is_refused(lab, "pushed", "image is not signed by a trusted key");
@@ -202,10 +162,7 @@ fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key: &str)
     ctl(lab, 1, &verify).expect("the first signature remains");
     ctl(lab, 0, &format!("image rm web:1 {image}")).unwrap();
     let verified = ctl(lab, 0, &format!("image verify {image}")).unwrap();
-    assert_eq!(
-        verified.trim(),
-        format!("{image}@{} is signed by key {key}", digest.trim())
-    );
+    assert_eq!(verified.trim(), format!("{image}@{} is signed by key {key}", digest.trim()));
     create(lab, "signed", &image);
     wait_tasks(lab, "signed", "Running");
 
@@ -236,11 +193,7 @@ fn keys_can_apply_to_local_containers_and_builds() {
     let [unsigned, run, base] = ["1", "2", "3"].map(|version| {
         let image = format!("{host}/team/web:{version}");
         load(&lab, version, &image);
-        let sign = if version == "1" {
-            ""
-        } else {
-            "--sign-by cosign.key"
-        };
+        let sign = if version == "1" { "" } else { "--sign-by cosign.key" };
         ctl(&lab, 0, &format!("image push {sign} {image}")).unwrap();
         image
     });
@@ -253,35 +206,19 @@ fn keys_can_apply_to_local_containers_and_builds() {
     let create = |options: &str| ctl(&lab, 1, &format!("create {options}"));
     let is_refused = |result: Result<String>| {
         let error = result.map_or_else(|error| format!("{error:#}"), |_| String::new());
-        Ok::<_, anyhow::Error>(
-            error
-                .contains("image is not signed")
-                .then_some(())
-                .ok_or(error),
-        )
+        Ok::<_, anyhow::Error>(error.contains("image is not signed").then_some(()).ok_or(error))
     };
-    ctl(
-        &lab,
-        0,
-        &format!("update --trusted-key {host}/team=cosign.pub"),
-    )
-    .unwrap();
+    ctl(&lab, 0, &format!("update --trusted-key {host}/team=cosign.pub")).unwrap();
     create(&unsigned).unwrap();
 
     ctl(&lab, 0, "update --verify-local-images").unwrap();
     ctl(&lab, 0, "update --task-history-limit 4").unwrap();
-    assert!(
-        ctl(&lab, 0, "info")
-            .unwrap()
-            .contains("Verify Local Images: true")
-    );
+    assert!(ctl(&lab, 0, "info").unwrap().contains("Verify Local Images: true"));
     wait_for("the setting", || is_refused(create(&unsigned))).unwrap();
     create(&run).unwrap();
     build(format!("FROM {base}")).unwrap();
     for result in [
-        create(&format!(
-            "--mount type=image,source={unsigned},target=/data {run}"
-        )),
+        create(&format!("--mount type=image,source={unsigned},target=/data {run}")),
         build(format!("FROM {unsigned}")),
         build(format!("FROM {base}\nCOPY --from={unsigned} / /copy")),
     ] {

@@ -33,14 +33,8 @@ const VOLATILE: [&str; 12] = [
     "Free",
 ];
 /// Words in the log of a daemon that could not read a file.
-const PROBLEMS: [&str; 6] = [
-    "unreadable",
-    "cannot read",
-    "damaged",
-    "corrupt",
-    "unknown format",
-    "failed to decode",
-];
+const PROBLEMS: [&str; 6] =
+    ["unreadable", "cannot read", "damaged", "corrupt", "unknown format", "failed to decode"];
 
 /// An unpacked archive, and the lab in which its nodes run.
 struct Stored {
@@ -66,12 +60,8 @@ impl Stored {
         let node = self.lab.node(index);
         let address = format!("10.97.0.{number}/24");
         // The networks in the archives use the addresses of the lab.
-        run(node
-            .command("ip")?
-            .args(["-4", "address", "flush", "dev", "eth0"]))?;
-        run(node
-            .command("ip")?
-            .args(["address", "add", &address, "dev", "eth0"]))?;
+        run(node.command("ip")?.args(["-4", "address", "flush", "dev", "eth0"]))?;
+        run(node.command("ip")?.args(["address", "add", &address, "dev", "eth0"]))?;
         let resolver = "[ ! -e /etc/resolv.conf ] || echo nameserver 10.97.0.254 >/etc/resolv.conf";
         run(node.command("sh")?.args(["-c", resolver]))?;
         let stored = self.dir.join(state);
@@ -108,9 +98,7 @@ impl Stored {
         };
         let objects: Vec<Value> = serde_json::from_str(&text)?;
         for object in objects {
-            let id = ["ID", "Id", "Name"]
-                .iter()
-                .find_map(|key| object[key].as_str());
+            let id = ["ID", "Id", "Name"].iter().find_map(|key| object[key].as_str());
             let id = id.context("each object has an ID or a name")?;
             let found = self.lab.node(node).ctl_json(&[kind, "inspect", id])?;
             let lost = stored::lost_fields(&object, &found[0], &[&VOLATILE, fields].concat());
@@ -132,11 +120,7 @@ impl Stored {
 fn wait_for_text(what: &str, expected: &str, get: impl Fn() -> Result<String>) {
     wait_for(what, || {
         let found = get()?;
-        Ok(if found == expected {
-            Ok(())
-        } else {
-            Err(found)
-        })
+        Ok(if found == expected { Ok(()) } else { Err(found) })
     })
     .unwrap();
 }
@@ -169,10 +153,7 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     }
     stored.compare(worker, "volume", "volume2.json").unwrap();
     stored.compare(worker, "image", "image2.json").unwrap();
-    assert_eq!(
-        stored.ctl(manager, "swarm ca").unwrap(),
-        stored.expected_text("ca.pem")
-    );
+    assert_eq!(stored.ctl(manager, "swarm ca").unwrap(), stored.expected_text("ca.pem"));
     let token = stored.expected_text("join-token-worker");
     for (command, expected) in [
         ("join-token -q worker", token.as_str()),
@@ -186,11 +167,7 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     // The program responds with files of its image and volume, the secret and the config.
     let has_volumes = stored.expected("volume1.json").exists();
     for number in [1, 2] {
-        let volume = if has_volumes {
-            format!("volume {number}\n")
-        } else {
-            String::new()
-        };
+        let volume = if has_volumes { format!("volume {number}\n") } else { String::new() };
         let expected = format!("image-file\n{volume}secret oneconfig one");
         stored.wait_for_response(number, 8080 + u16::from(number), &expected);
     }
@@ -208,10 +185,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
     let config = stored.dir.join("config");
     if config.exists() {
         let remote = |words: &[&str]| {
-            let mut command = stored
-                .lab
-                .node(other)
-                .command(&stored.lab.programs().swarmctl)?;
+            let mut command = stored.lab.node(other).command(&stored.lab.programs().swarmctl)?;
             command.env("HOME", &config).env("XDG_CONFIG_HOME", &config);
             run(command.env_remove("SWARM_HOST").args(words))
         };
@@ -221,12 +195,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
         assert_eq!(services, stored.ctl(manager, "service ls -q").unwrap());
     }
     let token = stored.expected_text("join-token-worker");
-    stored
-        .ctl(
-            other,
-            &format!("join --token {} 10.97.0.1:2377", token.trim()),
-        )
-        .unwrap();
+    stored.ctl(other, &format!("join --token {} 10.97.0.1:2377", token.trim())).unwrap();
     let backup = stored.dir.join("swarm.backup");
     if !backup.exists() {
         return;
@@ -234,9 +203,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
     let key = stored.dir.join("key");
     std::fs::write(&key, "testtest").unwrap();
     let file = format!("--key-file {} {}", key.display(), backup.display());
-    stored
-        .ctl(manager, &format!("backup verify {file}"))
-        .unwrap();
+    stored.ctl(manager, &format!("backup verify {file}")).unwrap();
     // The previous manager is lost.
     stored.lab.node_mut(manager).power_off();
     let restored = stored.add(5, "").unwrap();
@@ -254,10 +221,7 @@ fn locked_manager_continues(stored: &mut Stored) {
         return;
     }
     let locked = stored.add(4, "locked").unwrap();
-    assert!(
-        stored.ctl(locked, "service ls").is_err(),
-        "the manager is not locked"
-    );
+    assert!(stored.ctl(locked, "service ls").is_err(), "the manager is not locked");
     let mut unlock = stored.lab.node(locked).ctl_command(&["unlock"]);
     let key = File::open(stored.expected("unlock-key")).unwrap();
     run(unlock.stdin(key)).unwrap();
@@ -278,9 +242,7 @@ fn locked_manager_continues(stored: &mut Stored) {
                 &[],
             )
         };
-        wait_for_text("its key", "308", || {
-            Ok(stored.lab.outside(request)?.status.to_string())
-        });
+        wait_for_text("its key", "308", || Ok(stored.lab.outside(request)?.status.to_string()));
     }
 }
 
@@ -318,9 +280,7 @@ fn stored_state_of_earlier_versions_opens() {
         let mut problems = BTreeSet::new();
         for node in stored.lab.nodes() {
             let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
-            let lines = log
-                .lines()
-                .filter(|line| PROBLEMS.iter().any(|word| line.contains(word)));
+            let lines = log.lines().filter(|line| PROBLEMS.iter().any(|word| line.contains(word)));
             problems.extend(lines.map(str::to_owned));
         }
         assert!(problems.is_empty(), "{problems:#?}");

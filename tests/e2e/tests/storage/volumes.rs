@@ -34,9 +34,7 @@ fn wait_for_volume(lab: &Lab, service: &str, home: usize) {
 /// Waits until the volume has a line from this number of tasks.
 fn wait_for_starts(lab: &Lab, count: usize) {
     wait_for("the lines of all tasks", || {
-        let log = lab
-            .node(0)
-            .try_run("exec db.1 /bin/busybox cat /data/log")?;
+        let log = lab.node(0).try_run("exec db.1 /bin/busybox cat /data/log")?;
         Ok((log.lines().count() >= count).then_some(()).ok_or(log))
     })
     .unwrap();
@@ -50,10 +48,7 @@ fn lose_disk(lab: &mut Lab, node: usize) {
     lab.node(node).start_daemon().unwrap();
     let name = lab.node(node).name();
     for (command, expected) in [
-        (
-            "service ps --no-trunc db",
-            format!("node {name} no longer has"),
-        ),
+        ("service ps --no-trunc db", format!("node {name} no longer has")),
         ("doctor", "without volume db".to_owned()),
     ] {
         wait_for(&expected, || {
@@ -95,16 +90,14 @@ fn task_returns_to_its_volume() {
     assert_eq!(node_of(&lab, "db"), home, "after a power loss");
 
     let archive = lab.dir().join("db.tar").display().to_string();
-    lab.node(home)
-        .run(&format!("volume export db --output {archive}"));
+    lab.node(home).run(&format!("volume export db --output {archive}"));
     lose_disk(&mut lab, home);
     let other = 3 - home;
     lab.node(other).run(&format!("volume import db {archive}"));
     wait_for_starts(&lab, 4);
     assert_eq!(node_of(&lab, "db"), other, "after a restore");
     lose_disk(&mut lab, other);
-    lab.node(0)
-        .run(&format!("node abandon {} db", lab.node(other).name()));
+    lab.node(0).run(&format!("node abandon {} db", lab.node(other).name()));
     wait_for_starts(&lab, 1);
 
     lab.node(0).run("service rm db");

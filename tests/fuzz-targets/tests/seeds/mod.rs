@@ -21,10 +21,7 @@ pub(crate) fn all() -> Vec<Seed> {
     let csr = key.csr_pem().unwrap();
     let der = pem::parse(&csr).unwrap().into_contents();
     let token = JoinToken::generate(root.bundle()).unwrap();
-    let transaction = store::Transaction {
-        now: Timestamp::from_secs(1),
-        actions: vec![],
-    };
+    let transaction = store::Transaction { now: Timestamp::from_secs(1), actions: vec![] };
     let outcome = store::codec::encode_outcome(Version { index: 7 }, &Ok(()));
     let snapshot = store::codec::encode_snapshot(&store::Store::new().state());
     let unlock = UnlockKey::generate().unwrap();
@@ -36,11 +33,7 @@ pub(crate) fn all() -> Vec<Seed> {
         seed("csr", "pem", csr.as_bytes()),
         seed("csr", "der", der),
         seed("root_bundle", "one", root.bundle().pem()),
-        seed(
-            "transaction",
-            "empty",
-            store::codec::encode_transaction(&transaction),
-        ),
+        seed("transaction", "empty", store::codec::encode_transaction(&transaction)),
         seed("transaction", "outcome", outcome),
         seed("snapshot", "empty", snapshot),
         seed("sealed_record", "short", &b"nonce"[..]),
@@ -63,17 +56,9 @@ fn containers() -> [Seed; 4] {
     let profile = r#"{"defaultAction":"SCMP_ACT_ERRNO","architectures":["SCMP_ARCH_X86"],"syscalls":[{"names":["read","write"],"action":"SCMP_ACT_ALLOW"},{"names":["personality"],"action":"SCMP_ACT_ALLOW","args":[{"index":0,"value":8,"valueTwo":0,"op":"SCMP_CMP_MASKED_EQ"},{"index":1,"value":8,"op":"SCMP_CMP_GT"}]}]}"#;
     [
         seed("container_user", "name", format!("web\0{passwd}\0{group}")),
-        seed(
-            "container_user",
-            "group",
-            format!("1000:www\0{passwd}\0{group}"),
-        ),
+        seed("container_user", "group", format!("1000:www\0{passwd}\0{group}")),
         seed("seccomp_profile", "rules", profile),
-        seed(
-            "seccomp_profile",
-            "short",
-            r#"{"defaultAction":"SCMP_ACT_LOG"}"#,
-        ),
+        seed("seccomp_profile", "short", r#"{"defaultAction":"SCMP_ACT_LOG"}"#),
     ]
 }
 
@@ -94,11 +79,7 @@ fn images() -> [Seed; 8] {
     let layer = layer.into_inner().unwrap();
     [
         seed("image_reference", "short", "web:1"),
-        seed(
-            "image_reference",
-            "long",
-            format!("r.example:5000/a/b:1@{digest}"),
-        ),
+        seed("image_reference", "long", format!("r.example:5000/a/b:1@{digest}")),
         seed("manifest", "image", manifest),
         seed("manifest", "index", index),
         seed("auth_challenge", "bearer", bearer),
@@ -110,10 +91,8 @@ fn images() -> [Seed; 8] {
 
 /// Requests with content.
 fn requests() -> Vec<Seed> {
-    let create = control::CreateServiceRequest {
-        spec: Some((&ServiceSpec::default()).into()),
-        image: None,
-    };
+    let create =
+        control::CreateServiceRequest { spec: Some((&ServiceSpec::default()).into()), image: None };
     let node = control::UpdateNodeRequest {
         id: "1".repeat(25),
         version: 3,
@@ -140,16 +119,8 @@ fn requests() -> Vec<Seed> {
             "full-create-service",
             request(&format!("{control}/CreateService"), &create),
         ),
-        seed(
-            "rpc_request",
-            "full-update-node",
-            request(&format!("{control}/UpdateNode"), &node),
-        ),
-        seed(
-            "rpc_request",
-            "full-init",
-            request("/swarm.daemon.v1.Daemon/Init", &init),
-        ),
+        seed("rpc_request", "full-update-node", request(&format!("{control}/UpdateNode"), &node)),
+        seed("rpc_request", "full-init", request("/swarm.daemon.v1.Daemon/Init", &init)),
         seed(
             "rpc_request",
             "full-register",

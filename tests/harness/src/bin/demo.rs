@@ -53,13 +53,8 @@ fn main() -> Result<()> {
     }
     let exe = std::env::current_exe()?;
     let programs = Programs::in_dir(exe.parent().unwrap_or(Path::new(".")))?;
-    let mut lab = Lab::new(LabOptions {
-        keep,
-        ..LabOptions::new(programs)
-    })?;
-    let mut printer = Printer {
-        start: Instant::now(),
-    };
+    let mut lab = Lab::new(LabOptions { keep, ..LabOptions::new(programs) })?;
+    let mut printer = Printer { start: Instant::now() };
     let result = Demo::new(&mut lab, &mut printer, image).run();
     let result =
         result.and_then(|()| screenshot.map_or(Ok(()), |it| photograph(&mut lab, it.as_ref())));
@@ -92,16 +87,10 @@ fn photograph(lab: &mut Lab, file: &Path) -> Result<()> {
 
 fn print_instructions(lab: &Lab) {
     println!("\nThe swarm is still running. To use it:");
-    println!(
-        "    export SWARM_HOST=unix://{}",
-        lab.node(0).socket().display()
-    );
+    println!("    export SWARM_HOST=unix://{}", lab.node(0).socket().display());
     println!("    {} node ls", lab.programs().swarmctl.display());
     println!("    {} dashboard", lab.programs().swarmctl.display());
-    println!(
-        "The socket and the log of each node are in {}.",
-        lab.dir().display()
-    );
+    println!("The socket and the log of each node are in {}.", lab.dir().display());
     println!("To stop it and remove everything:");
     let pids: Vec<String> = lab.pids().iter().map(u32::to_string).collect();
     println!("    kill {}", pids.join(" "));

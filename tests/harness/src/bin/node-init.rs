@@ -35,18 +35,12 @@ fn main() -> Result<()> {
     }
 }
 
-#[expect(
-    unsafe_code,
-    reason = "unshare is unsafe in rustix; this process has one thread"
-)]
+#[expect(unsafe_code, reason = "unshare is unsafe in rustix; this process has one thread")]
 fn outer(namespace: &str, name: &str, cgroup: &str, mounts: &[&str]) -> Result<()> {
     // Best effort, because it is only used to measure CPU time.
     let dir = format!("/sys/fs/cgroup/cpuacct/{cgroup}");
     if std::fs::create_dir_all(&dir).is_ok() {
-        drop(std::fs::write(
-            format!("{dir}/cgroup.procs"),
-            std::process::id().to_string(),
-        ));
+        drop(std::fs::write(format!("{dir}/cgroup.procs"), std::process::id().to_string()));
     }
     let path = format!("/run/netns/{namespace}");
     let file = std::fs::File::open(&path).with_context(|| format!("opening {path}"))?;
@@ -73,28 +67,13 @@ fn inner(name: &str, mounts: &[&str]) -> Result<()> {
     use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::system::sethostname(name.as_bytes())?;
-    mount_change(
-        "/",
-        MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
-    )?;
-    mount(
-        "proc",
-        "/proc",
-        "proc",
-        MountFlags::empty(),
-        None::<&std::ffi::CStr>,
-    )
-    .context("mounting /proc")?;
+    mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)?;
+    mount("proc", "/proc", "proc", MountFlags::empty(), None::<&std::ffi::CStr>)
+        .context("mounting /proc")?;
     // Empty after a reboot, as on a real host.
     std::fs::create_dir_all(RUN_DIR).context("making /run/swarm")?;
-    mount(
-        "tmpfs",
-        RUN_DIR,
-        "tmpfs",
-        MountFlags::empty(),
-        None::<&std::ffi::CStr>,
-    )
-    .context("mounting /run/swarm")?;
+    mount("tmpfs", RUN_DIR, "tmpfs", MountFlags::empty(), None::<&std::ffi::CStr>)
+        .context("mounting /run/swarm")?;
     host::mount_dns_server(RUN_DIR)?;
     // Must run before the reaper starts, which would consume the exit status of mount programs.
     let mut rest = mounts.iter();
@@ -122,10 +101,8 @@ fn reap(reaped: &Reaped) {
         match rustix::process::wait(WaitOptions::empty()) {
             Ok(Some((pid, _))) => {
                 let pid = u32::try_from(pid.as_raw_nonzero().get()).unwrap_or(0);
-                if let Some(ended) = reaped
-                    .lock()
-                    .expect("no code panics while it holds the lock")
-                    .get_mut(&pid)
+                if let Some(ended) =
+                    reaped.lock().expect("no code panics while it holds the lock").get_mut(&pid)
                 {
                     *ended = true;
                 }
@@ -176,10 +153,7 @@ impl Init {
             }
             ["pids", name] => {
                 let pids = processes().filter(|(_, program)| program == name);
-                Ok(pids
-                    .map(|(pid, _)| pid.to_string())
-                    .collect::<Vec<_>>()
-                    .join(" "))
+                Ok(pids.map(|(pid, _)| pid.to_string()).collect::<Vec<_>>().join(" "))
             }
             ["children", name] => {
                 let parents: Vec<u32> = processes()
@@ -189,10 +163,7 @@ impl Init {
                 let ours = processes()
                     .map(|(pid, _)| pid)
                     .filter(|pid| parent(*pid).is_ok_and(|parent| parents.contains(&parent)));
-                Ok(ours
-                    .map(|pid| pid.to_string())
-                    .collect::<Vec<_>>()
-                    .join(" "))
+                Ok(ours.map(|pid| pid.to_string()).collect::<Vec<_>>().join(" "))
             }
             ["rss", pid] => kib(&format!("/proc/{pid}/status"), "VmRSS:").map(|k| k.to_string()),
             ["pss"] => Ok(processes()
@@ -207,17 +178,10 @@ impl Init {
     }
 
     fn start(&self, log: &str, program: &str, args: &[&str]) -> Result<String> {
-        let log = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(log)
-            .context(log.to_owned())?;
+        let log = OpenOptions::new().create(true).append(true).open(log).context(log.to_owned())?;
         // The lock keeps the reaper from consuming the exit of a short-lived process before it is
         // registered.
-        let mut reaped = self
-            .reaped
-            .lock()
-            .expect("no code panics while it holds the lock");
+        let mut reaped = self.reaped.lock().expect("no code panics while it holds the lock");
         let child = Command::new(program)
             .args(args)
             .stdin(Stdio::null())
@@ -228,25 +192,15 @@ impl Init {
             .with_context(|| format!("running {program}"))?;
         let pid = child.id();
         reaped.insert(pid, false);
-        *self
-            .daemon
-            .lock()
-            .expect("no code panics while it holds the lock") = Some(pid);
+        *self.daemon.lock().expect("no code panics while it holds the lock") = Some(pid);
         Ok(pid.to_string())
     }
 
     fn stop(&self, signal: i32) -> Result<String> {
-        let pid = self
-            .daemon
-            .lock()
-            .expect("no code panics while it holds the lock")
-            .take();
+        let pid = self.daemon.lock().expect("no code panics while it holds the lock").take();
         let pid = pid.context("no daemon was started")?;
         let ended = || {
-            self.reaped
-                .lock()
-                .expect("no code panics while it holds the lock")
-                .get(&pid)
+            self.reaped.lock().expect("no code panics while it holds the lock").get(&pid)
                 == Some(&true)
         };
         if !ended() {
@@ -275,10 +229,7 @@ fn processes() -> impl Iterator<Item = (u32, String)> {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
         let name = std::fs::read_to_string(entry.path().join("comm")).ok()?;
         let state = std::fs::read_to_string(entry.path().join("stat")).ok()?;
-        let zombie = state
-            .rsplit(") ")
-            .next()
-            .is_some_and(|rest| rest.starts_with('Z'));
+        let zombie = state.rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'));
         (!zombie).then(|| (pid, name.trim_end().to_owned()))
     })
 }
@@ -286,22 +237,12 @@ fn processes() -> impl Iterator<Item = (u32, String)> {
 fn parent(pid: u32) -> Result<u32> {
     let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("PPid:"))
-        .context("no such field")?;
+    let line = text.lines().find_map(|line| line.strip_prefix("PPid:")).context("no such field")?;
     Ok(line.trim().parse()?)
 }
 
 fn kib(path: &str, field: &str) -> Result<u64> {
     let text = std::fs::read_to_string(path).with_context(|| format!("reading {path}"))?;
-    let line = text
-        .lines()
-        .find(|line| line.starts_with(field))
-        .context("no such field")?;
-    Ok(line
-        .split_whitespace()
-        .nth(1)
-        .context("no value")?
-        .parse()?)
+    let line = text.lines().find(|line| line.starts_with(field)).context("no such field")?;
+    Ok(line.split_whitespace().nth(1).context("no value")?.parse()?)
 }

@@ -37,8 +37,7 @@ impl Channel {
     pub(super) fn synchronize(&self, limit: Duration) -> Result<()> {
         let id = LAST.fetch_add(1, Ordering::Relaxed);
         let arguments = json!({ "id": id });
-        self.exchange("guest-sync", &arguments, limit, |value| *value == id)
-            .map(drop)
+        self.exchange("guest-sync", &arguments, limit, |value| *value == id).map(drop)
     }
 
     /// Waits until QEMU reports an event.

@@ -49,10 +49,7 @@ impl Hub {
         let authority = Authority::new();
         let settings = Settings {
             listen: (address, REGISTRY_PORT).into(),
-            tls: Some(Tls {
-                identity: authority.issue(&[NAME]),
-                client_ca: None,
-            }),
+            tls: Some(Tls { identity: authority.issue(&[NAME]), client_ca: None }),
             ..Settings::default()
         };
         let runtime = Runtime::new()?;
@@ -64,15 +61,8 @@ impl Hub {
         fs::write(files.join("index.html"), NAME)?;
         let line = format!("{} httpd -f -p {address}:80 -h hub", busybox::PROGRAM);
         let web = Server::start(dir, "hub", &line)?;
-        eventually("the web server", || {
-            Ok(TcpStream::connect((address, 80)).is_ok())
-        })?;
-        Ok(Self {
-            files,
-            registry,
-            _web: web,
-            _runtime: runtime,
-        })
+        eventually("the web server", || Ok(TcpStream::connect((address, 80)).is_ok()))?;
+        Ok(Self { files, registry, _web: web, _runtime: runtime })
     }
 
     /// Adds the image `busybox:TAG` from pairs of an architecture and its program. Returns its name.
@@ -81,10 +71,8 @@ impl Hub {
         for (architecture, program) in programs {
             let program = fs::read(program).with_context(|| program.display().to_string())?;
             let image = TestImage::new().platform("linux", architecture, "");
-            let image = image.layer(&[
-                ("bin/busybox", &program, 0o755),
-                ("bin/sh", &program, 0o755),
-            ]);
+            let image =
+                image.layer(&[("bin/busybox", &program, 0o755), ("bin/sh", &program, 0o755)]);
             images.push(image.layer(&[("tag", tag, 0o644)]));
         }
         self.registry.push_index("busybox", tag, &images);

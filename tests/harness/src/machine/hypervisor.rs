@@ -42,9 +42,7 @@ impl Hypervisor {
         let root = dir.join("hypervisor");
         let mut prepare = Command::new("sh");
         prepare.args(["-euc", include_str!("hypervisor.sh"), "hypervisor.sh"]);
-        run(prepare
-            .args([system, &root, guest.dir()])
-            .arg(KERNEL_OPTIONS))?;
+        run(prepare.args([system, &root, guest.dir()]).arg(KERNEL_OPTIONS))?;
         let hypervisor = Self { root };
         // libvirt waits until a stopped QEMU has been reaped, which the test does not do as PID 1.
         hypervisor.run("setsid -f tini -s libvirtd > /libvirtd.log 2>&1")?;
@@ -52,9 +50,7 @@ impl Hypervisor {
             let answer = hypervisor.run("virsh uri");
             Ok(answer.map_err(|error| error.to_string()))
         })?;
-        hypervisor.run(&format!(
-            "vagrant box add {BOX} /debian.box; rm /debian.box"
-        ))?;
+        hypervisor.run(&format!("vagrant box add {BOX} /debian.box; rm /debian.box"))?;
         Ok(hypervisor)
     }
 
@@ -77,10 +73,7 @@ impl Hypervisor {
             ("SWARM_BOX", BOX),
         ]);
         command.args(["timeout", COMMAND_MAX, "sh", "-ec", script]);
-        command
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log);
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let status = command.status().context("failed to run chroot")?;
         let output = fs::read(path)?;
         let output = String::from_utf8_lossy(&output);

@@ -21,20 +21,11 @@ pub struct Release {
 
 /// Debian 12, 11 and 13, with systemd 252, 247 and 257.
 pub const RELEASES: [Release; 3] = [
-    Release {
-        name: "bookworm",
-        kernel: "bookworm",
-    },
+    Release { name: "bookworm", kernel: "bookworm" },
     // For its systemd. One of the hosts in `tests/vm` has its own kernel.
-    Release {
-        name: "bullseye",
-        kernel: "bookworm",
-    },
+    Release { name: "bullseye", kernel: "bookworm" },
     // With the newest kernel that Debian has packaged for it.
-    Release {
-        name: "trixie",
-        kernel: "trixie-backports",
-    },
+    Release { name: "trixie", kernel: "trixie-backports" },
 ];
 
 /// The system of a server without swarm.
@@ -142,11 +133,7 @@ impl Base {
             }
             run(create.arg(name).arg(to)).map(drop)
         })?;
-        Ok(Self {
-            name: label,
-            emulator: unpack_emulator(dir)?,
-            archive,
-        })
+        Ok(Self { name: label, emulator: unpack_emulator(dir)?, archive })
     }
 
     /// Installs the swarm package and copies `files` to `/root`.
@@ -155,10 +142,7 @@ impl Base {
         self.system("system", &files, options, |root| {
             eprintln!("Installing swarm on the disk of the virtual machines");
             let package = Path::new("/root").join(package.file_name().context("a file name")?);
-            run(Command::new("chroot")
-                .arg(root)
-                .args(["dpkg", "--install"])
-                .arg(package))?;
+            run(Command::new("chroot").arg(root).args(["dpkg", "--install"]).arg(package))?;
             let settings = format!("SWARMD_OPTIONS=\"{options}\"\n");
             Ok(fs::write(root.join("etc/default/swarmd"), settings)?)
         })
@@ -183,26 +167,17 @@ impl Base {
         settings: &str,
         change: impl FnOnce(&Path) -> Result<()>,
     ) -> Result<System> {
-        let mut inputs = vec![
-            self.archive.as_os_str().as_encoded_bytes().to_vec(),
-            settings.into(),
-        ];
+        let mut inputs =
+            vec![self.archive.as_os_str().as_encoded_bytes().to_vec(), settings.into()];
         for file in files {
             inputs.push(fs::read(file).with_context(|| file.display().to_string())?);
         }
-        let parent = self
-            .archive
-            .parent()
-            .context("the archive has a directory")?;
+        let parent = self.archive.parent().context("the archive has a directory")?;
         let name = format!("{}-{name}", self.name);
         let dir = keep(parent, &name, &inputs, |dir| {
             let root = dir.join("root");
             fs::create_dir_all(&root)?;
-            run(Command::new("tar")
-                .arg("-xf")
-                .arg(&self.archive)
-                .arg("-C")
-                .arg(&root))?;
+            run(Command::new("tar").arg("-xf").arg(&self.archive).arg("-C").arg(&root))?;
             for file in files {
                 run(Command::new("cp").arg(file).arg(root.join("root")))?;
             }
@@ -212,27 +187,16 @@ impl Base {
                 fs::copy(root.join(name), dir.join(name))?;
             }
             let mut format = Command::new("mkfs.ext4");
-            run(format
-                .args(["-q", "-d"])
-                .arg(&root)
-                .arg(dir.join(DISK))
-                .arg(DISK_SIZE))?;
+            run(format.args(["-q", "-d"]).arg(&root).arg(dir.join(DISK)).arg(DISK_SIZE))?;
             Ok(fs::remove_dir_all(root)?)
         })?;
-        Ok(System {
-            emulator: self.emulator.clone(),
-            dir,
-            is_arm: false,
-        })
+        Ok(System { emulator: self.emulator.clone(), dir, is_arm: false })
     }
 }
 
 /// Library directories of the emulator.
-const LIBRARIES: [&str; 3] = [
-    "lib/x86_64-linux-gnu",
-    "usr/lib/x86_64-linux-gnu",
-    "usr/lib/x86_64-linux-gnu/pulseaudio",
-];
+const LIBRARIES: [&str; 3] =
+    ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu/pulseaudio"];
 
 const DISK: &str = "disk.img";
 const KERNEL: &str = "vmlinuz";
@@ -241,18 +205,10 @@ const INITRD: &str = "initrd.img";
 impl System {
     /// Creates the disk of the machine with this number in `dir` unless it exists.
     pub fn of_server(dir: &Path, name: &'static str, server: &Server, number: u8) -> Result<Self> {
-        let &Server::Debian {
-            release,
-            packages,
-            setup,
-        } = server
-        else {
+        let &Server::Debian { release, packages, setup } = server else {
             return Self::of_arm_server(dir, name);
         };
-        let release = Release {
-            name: release,
-            kernel: release,
-        };
+        let release = Release { name: release, kernel: release };
         let script = format!(
             "ADDRESS={} GATEWAY={} DNS={}
             rm -f /etc/hostname
@@ -263,10 +219,7 @@ impl System {
             Subnet::dns_server(),
         );
         Base::with_packages(dir, name, release, packages)?.system("server", &[], &script, |root| {
-            run(Command::new("chroot")
-                .arg(root)
-                .args(["sh", "-euc", &script]))
-            .map(drop)
+            run(Command::new("chroot").arg(root).args(["sh", "-euc", &script])).map(drop)
         })
     }
 
@@ -274,32 +227,17 @@ impl System {
         let archive = keep(dir, &format!("{name}.tar"), &[ARM_PACKAGES], |to| {
             eprintln!("Unpacking a Debian system for Arm");
             let mut unpack = Command::new("mmdebstrap");
-            unpack.args([
-                "--quiet",
-                "--variant=extract",
-                "--format=tar",
-                "--arch=arm64",
-            ]);
+            unpack.args(["--quiet", "--variant=extract", "--format=tar", "--arch=arm64"]);
             unpack.args(["--skip=check/qemu", "--include=?essential"]);
             run(unpack.args(["--include", ARM_PACKAGES, "trixie"]).arg(to)).map(drop)
         })?;
-        let base = Base {
-            name,
-            emulator: unpack_emulator(dir)?,
-            archive,
-        };
+        let base = Base { name, emulator: unpack_emulator(dir)?, archive };
         let system = base.system("server", &[], ARM, |root| {
             let mut configure = Command::new("sh");
             configure.args(["-euc", ARM, "arm.sh"]).arg(&base.emulator);
-            run(configure
-                .arg(Subnet::dns_server().to_string())
-                .current_dir(root))
-            .map(drop)
+            run(configure.arg(Subnet::dns_server().to_string()).current_dir(root)).map(drop)
         })?;
-        Ok(Self {
-            is_arm: true,
-            ..system
-        })
+        Ok(Self { is_arm: true, ..system })
     }
 
     /// Contains the disk. That of [`Base::fresh`] also has `ssh.key` for the user `vagrant`, and
@@ -357,10 +295,7 @@ pub(super) fn keep(
     for input in inputs {
         hash.update(Sha256::digest(input));
     }
-    let key: String = hash.finalize()[..8]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let key: String = hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(format!("{key}-{name}"));
     if path.exists() {
         return Ok(path);
@@ -368,11 +303,7 @@ pub(super) fn keep(
     fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     for entry in fs::read_dir(dir)? {
         let old = entry?;
-        if old
-            .file_name()
-            .to_string_lossy()
-            .ends_with(&format!("-{name}"))
-        {
+        if old.file_name().to_string_lossy().ends_with(&format!("-{name}")) {
             run(Command::new("rm").arg("-rf").arg(old.path()))?;
         }
     }

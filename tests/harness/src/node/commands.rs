@@ -46,11 +46,7 @@ impl Finished {
         let Some(code) = status.code() else {
             panic!("{command:?}: {status}: {errors}");
         };
-        Self {
-            code,
-            output: text(output.stdout),
-            errors,
-        }
+        Self { code, output: text(output.stdout), errors }
     }
 
     /// The output, and then the errors.

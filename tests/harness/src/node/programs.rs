@@ -16,8 +16,7 @@ impl Node {
         let (log, program) = (self.dir.join("swarmd.log"), program.display());
         let order = format!("start\t{}\t{program}\t{}", log.display(), args.join("\t"));
         let pid = self.order(&order)?;
-        pid.parse()
-            .with_context(|| format!("{pid:?} should be the daemon's pid"))
+        pid.parse().with_context(|| format!("{pid:?} should be the daemon's pid"))
     }
 
     /// A command that runs on this node: in its namespaces, with its files.

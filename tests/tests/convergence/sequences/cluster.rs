@@ -30,17 +30,11 @@ impl Manager {
         let mut world = World::default();
         world.edit_cluster(|_| {});
         let mut machine = Machine::default();
-        machine
-            .spec
-            .labels
-            .insert("zone".to_owned(), "a".to_owned());
+        machine.spec.labels.insert("zone".to_owned(), "a".to_owned());
         for _ in 0..3 {
             world.add_node(&machine);
         }
-        let manager = Arc::new(Self {
-            world: Mutex::new(world),
-            store: Store::new(),
-        });
+        let manager = Arc::new(Self { world: Mutex::new(world), store: Store::new() });
         manager.publish();
         let clock = Arc::clone(&manager);
         let system = System::new(move || clock.world().now(), Random(0));
@@ -124,9 +118,7 @@ impl LeaderRequests for Manager {
 /// Lets the nodes describe their volumes, and take their next step in each move.
 pub(super) fn report_volumes(world: &mut World) {
     let state = world.state();
-    let ready = state
-        .nodes()
-        .filter(|node| node.status.state == NodeState::Ready);
+    let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready);
     let reports = ready.filter_map(|node| {
         Some(Action::NodeStatus {
             node: node.id,
@@ -143,20 +135,10 @@ pub(super) fn report_volumes(world: &mut World) {
 fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
     let known = node.description.as_ref()?;
     let mut names: BTreeSet<&String> = known.volumes.iter().map(|volume| &volume.name).collect();
-    let users = state
-        .tasks_on_node(node.id)
-        .filter(|task| task.holds_resources());
-    names.extend(
-        users
-            .flat_map(|task| &task.spec.container.mounts)
-            .map(|mount| &mount.source),
-    );
+    let users = state.tasks_on_node(node.id).filter(|task| task.holds_resources());
+    names.extend(users.flat_map(|task| &task.spec.container.mounts).map(|mount| &mount.source));
     let mut volume_moves = vec![];
-    for moving in state
-        .volume_moves()
-        .iter()
-        .filter(|moving| moving.pending.contains(&node.id))
-    {
+    for moving in state.volume_moves().iter().filter(|moving| moving.pending.contains(&node.id)) {
         let step = match moving.phase {
             MovePhase::Copying => MoveStep::CaughtUp,
             MovePhase::Stopping => MoveStep::Verified,
@@ -167,18 +149,10 @@ fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
         } else {
             names.retain(|name| !moving.volumes.contains(*name));
         }
-        volume_moves.push(MoveReport {
-            id: moving.id,
-            step,
-            ..MoveReport::default()
-        });
+        volume_moves.push(MoveReport { id: moving.id, step, ..MoveReport::default() });
     }
     if volume_moves == known.volume_moves
-        && known
-            .volumes
-            .iter()
-            .map(|volume| &volume.name)
-            .eq(names.clone())
+        && known.volumes.iter().map(|volume| &volume.name).eq(names.clone())
     {
         return None;
     }
@@ -187,9 +161,5 @@ fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
         is_shared: false,
         imported_at: Timestamp::default(),
     });
-    Some(NodeDescription {
-        volumes: volumes.collect(),
-        volume_moves,
-        ..known.clone()
-    })
+    Some(NodeDescription { volumes: volumes.collect(), volume_moves, ..known.clone() })
 }

@@ -77,10 +77,7 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
     let mut commands = vec![settings(random)];
     commands.extend(random.chance(2).then(|| steps(random)));
     commands.extend(random.chance(12).then_some(Command::Global));
-    commands.extend([
-        Command::DeployAgain,
-        Command::Wait(random.one([500, 8000, 8000, 8000])),
-    ]);
+    commands.extend([Command::DeployAgain, Command::Wait(random.one([500, 8000, 8000, 8000]))]);
     for _ in 0..4 + random.roll(12) {
         let command = next(random);
         commands.push(command);
@@ -93,9 +90,7 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
             commands.extend(random.chance(4).then_some(Command::Rollback(target)));
         }
         if !random.chance(6) {
-            commands.push(Command::Wait(
-                random.one([0, 300, 1000, 2500, 4000, 8000, 20_000]),
-            ));
+            commands.push(Command::Wait(random.one([0, 300, 1000, 2500, 4000, 8000, 20_000])));
         }
     }
     commands
@@ -134,13 +129,7 @@ fn kind(random: &mut Random) -> Kind {
 /// A command that brings no new version.
 fn interruption(random: &mut Random, target: Target) -> Command {
     let scale = Command::Scale(target, random.one([1, 2, 4]));
-    random.one([
-        scale,
-        scale,
-        Command::RotateSecret,
-        Command::Route,
-        Command::DeployAgain,
-    ])
+    random.one([scale, scale, Command::RotateSecret, Command::Route, Command::DeployAgain])
 }
 
 fn next(random: &mut Random) -> Command {

@@ -43,23 +43,12 @@ pub(super) struct Operator {
 impl Default for Operator {
     fn default() -> Self {
         let (manager, api) = Manager::start();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .build()
-            .unwrap();
-        let ingress = NetworkSpec {
-            name: "ingress".to_owned(),
-            ingress: true,
-            ..NetworkSpec::default()
-        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let ingress =
+            NetworkSpec { name: "ingress".to_owned(), ingress: true, ..NetworkSpec::default() };
         runtime.block_on(api.create_network(ingress)).unwrap();
-        let secret = SecretSpec {
-            name: SECRET.to_owned(),
-            ..SecretSpec::default()
-        };
-        runtime
-            .block_on(api.create_secret(secret, Some(sealed(&api, 0))))
-            .unwrap();
+        let secret = SecretSpec { name: SECRET.to_owned(), ..SecretSpec::default() };
+        runtime.block_on(api.create_secret(secret, Some(sealed(&api, 0)))).unwrap();
         Self {
             runtime,
             manager,
@@ -79,26 +68,22 @@ impl Operator {
         let before = self.manager.publish();
         if let Command::Wait(millis) = command {
             let mut result = Ok(());
-            self.manager
-                .world()
-                .advance_with(Duration::from_millis(*millis), &mut |world| {
-                    report_volumes(world);
-                    if result.is_ok() {
-                        result = self.rules.watch(world);
-                    }
-                });
+            self.manager.world().advance_with(Duration::from_millis(*millis), &mut |world| {
+                report_volumes(world);
+                if result.is_ok() {
+                    result = self.rules.watch(world);
+                }
+            });
             result?;
             // Histories take long to read, and what they show stays.
             if *millis >= HISTORY_WAIT_MIN {
-                self.rules
-                    .check_histories(&self.api, &self.manager.publish())?;
+                self.rules.check_histories(&self.api, &self.manager.publish())?;
             }
         } else {
             // Commands take time, which orders their deployments.
             self.manager.world().skip(Duration::from_millis(1));
             let is_accepted = self.carry_out(*command).is_ok();
-            self.rules
-                .note(*command, is_accepted, &before, &self.manager.world())?;
+            self.rules.note(*command, is_accepted, &before, &self.manager.world())?;
         }
         Ok(())
     }
@@ -108,13 +93,8 @@ impl Operator {
         self.issue(&Command::NodesUp)?;
         self.issue(&Command::Wait(25_000))?;
         self.rules.check_secrets(&self.manager.world())?;
-        self.files.insert(
-            Target::Web,
-            ServiceSpec {
-                mode: self.files[&Target::Web].mode,
-                ..web()
-            },
-        );
+        self.files
+            .insert(Target::Web, ServiceSpec { mode: self.files[&Target::Web].mode, ..web() });
         self.set_version_in_files(Target::Web, Kind::Good);
         self.set_version_in_files(Target::Database, Kind::Good);
         if self.manager.publish().service_by_name("rival").is_some() {
@@ -154,19 +134,13 @@ impl Operator {
                     set_version(spec, version);
                 })
             }
-            Command::Force(target) => self.update(target, |spec| {
-                Arc::make_mut(&mut spec.task).force_update += 1
-            }),
+            Command::Force(target) => {
+                self.update(target, |spec| Arc::make_mut(&mut spec.task).force_update += 1)
+            }
             Command::Repeat(target) => self.update(target, |_| {}),
             Command::Scale(target, replicas) => {
-                let replicas = if target == web {
-                    replicas
-                } else {
-                    replicas.min(1)
-                };
-                self.update(target, |spec| {
-                    spec.mode = ServiceMode::Replicated { replicas }
-                })
+                let replicas = if target == web { replicas } else { replicas.min(1) };
+                self.update(target, |spec| spec.mode = ServiceMode::Replicated { replicas })
             }
             Command::Label => {
                 self.counter += 1;
@@ -181,11 +155,7 @@ impl Operator {
             Command::Autoscale(cpus) => {
                 let id = self.service(web)?.id;
                 self.manager.world().set_load(id, cpus * 1_000_000_000);
-                let settings = if cpus == 0 {
-                    ""
-                } else {
-                    "min=2,max=4,cpu=1,cooldown=10s"
-                };
+                let settings = if cpus == 0 { "" } else { "min=2,max=4,cpu=1,cooldown=10s" };
                 self.update(web, |spec| label(spec, AUTOSCALE, settings))
             }
             Command::Route => self.update(web, |spec| edit_routes(spec, toggle_second_route)),
@@ -301,10 +271,7 @@ impl Operator {
             Kind::Hangs | Kind::NeverListens | Kind::OtherPort if !has_route => Kind::Slow,
             kind => kind,
         };
-        self.versions
-            .entry(target)
-            .or_default()
-            .push((self.counter, kind));
+        self.versions.entry(target).or_default().push((self.counter, kind));
         (self.counter, kind)
     }
 
@@ -321,11 +288,7 @@ impl Operator {
             ..Dependency::default()
         }];
         self.call(self.api.deploy_stack(DeployStack {
-            spec: StackSpec {
-                name: STACK.to_owned(),
-                services,
-                ..StackSpec::default()
-            },
+            spec: StackSpec { name: STACK.to_owned(), services, ..StackSpec::default() },
             prune: true,
             ..DeployStack::default()
         }))
@@ -358,12 +321,7 @@ fn sealed(api: &ControlApi, value: u64) -> Vec<u8> {
 }
 
 fn config(order: UpdateOrder, parallelism: u64, failure_action: FailureAction) -> UpdateConfig {
-    UpdateConfig {
-        parallelism,
-        failure_action,
-        order,
-        ..UpdateConfig::default()
-    }
+    UpdateConfig { parallelism, failure_action, order, ..UpdateConfig::default() }
 }
 
 fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
@@ -381,10 +339,7 @@ fn edit_routes(spec: &mut ServiceSpec, edit: impl FnOnce(&mut Vec<Route>)) {
 
 fn toggle_second_route(routes: &mut Vec<Route>) {
     if routes.drain(1..).count() == 0 {
-        routes.push(Route {
-            host: SECOND_HOST.to_owned(),
-            ..routes[0].clone()
-        });
+        routes.push(Route { host: SECOND_HOST.to_owned(), ..routes[0].clone() });
     }
 }
 
@@ -403,9 +358,7 @@ fn set_version(spec: &mut ServiceSpec, (number, kind): (u64, Kind)) {
     container.env = vec![format!("DOES={does}")];
     if spec.has_routes() {
         let port = if kind == Kind::OtherPort { 81 } else { 80 };
-        edit_routes(spec, |routes| {
-            routes.iter_mut().for_each(|route| route.port = port)
-        });
+        edit_routes(spec, |routes| routes.iter_mut().for_each(|route| route.port = port));
     }
 }
 
@@ -422,11 +375,7 @@ fn service(name: &str, replicas: u64) -> ServiceSpec {
 
 fn web() -> ServiceSpec {
     let mut spec = service("s_web", 3);
-    label(
-        &mut spec,
-        ROUTE,
-        &format!("web.example,tls=off {SECOND_HOST},tls=off"),
-    );
+    label(&mut spec, ROUTE, &format!("web.example,tls=off {SECOND_HOST},tls=off"));
     label(&mut spec, UPDATE_MAX_ERROR_RATE, "2%");
     label(&mut spec, "swarm.update-listen-timeout", "6s");
     Arc::make_mut(&mut spec.task).container.secrets = vec![SecretReference {

@@ -74,26 +74,17 @@ pub(super) fn target_of(service: &Service) -> Option<Target> {
 }
 
 fn version(spec: &TaskSpec) -> u64 {
-    spec.container
-        .image
-        .trim_start_matches("app:")
-        .parse()
-        .unwrap()
+    spec.container.image.trim_start_matches("app:").parse().unwrap()
 }
 
 fn secret(spec: &TaskSpec) -> u64 {
-    spec.container
-        .secrets
-        .first()
-        .map_or(u64::MAX, |secret| secret.version)
+    spec.container.secrets.first().map_or(u64::MAX, |secret| secret.version)
 }
 
 /// Whether its tasks keep running and answer.
 fn is_good(spec: &TaskSpec) -> bool {
     let faults = ["crash", "fail", "hang", "port@1"];
-    !faults
-        .iter()
-        .any(|fault| spec.container.env[0].contains(fault))
+    !faults.iter().any(|fault| spec.container.env[0].contains(fault))
 }
 
 fn has_second_route(spec: &ServiceSpec) -> bool {
@@ -107,10 +98,8 @@ fn state_of(service: &Service) -> Option<UpdateState> {
 /// Whether the status shows the update to another version.
 fn is_deploying(service: &Service) -> bool {
     let previous = service.previous_spec.as_ref();
-    matches!(
-        state_of(service),
-        Some(UpdateState::Updating | UpdateState::Paused)
-    ) && previous.is_some_and(|previous| version(&previous.task) < version(&service.spec.task))
+    matches!(state_of(service), Some(UpdateState::Updating | UpdateState::Paused))
+        && previous.is_some_and(|previous| version(&previous.task) < version(&service.spec.task))
 }
 
 /// Whether its secret is part of the deployment, and is rolled back with it.
@@ -127,10 +116,7 @@ impl Rules {
             return Ok(());
         }
         check_writers(world)?;
-        for service in state
-            .services()
-            .filter(|service| target_of(service).is_some())
-        {
+        for service in state.services().filter(|service| target_of(service).is_some()) {
             let seen = self.services.entry(service.id).or_default();
             if let Some(old) = self.last.service(service.id) {
                 check_stops(world, &self.last, service, &seen.served)?;
@@ -159,25 +145,17 @@ impl Rules {
     ) -> Result<(), Violation> {
         let state = world.state();
         let is_unchanged = state.services().eq(before.services());
-        ensure(
-            is_accepted || is_unchanged,
-            "a refused command changes nothing",
-            || format!("{command:?}"),
-        )?;
+        ensure(is_accepted || is_unchanged, "a refused command changes nothing", || {
+            format!("{command:?}")
+        })?;
         self.has_relabeled |= matches!(command, Command::NodeLabel(_));
-        let present = before
-            .stack_by_name(STACK)
-            .and_then(|it| it.deployment.as_ref());
+        let present = before.stack_by_name(STACK).and_then(|it| it.deployment.as_ref());
         let returns_to_success = present.is_some_and(|it| it.restores.is_none())
             && (self.stack_results.values()).any(|it| *it == Outcome::Succeeded);
-        for service in state
-            .services()
-            .filter(|service| target_of(service).is_some())
-        {
+        for service in state.services().filter(|service| target_of(service).is_some()) {
             let seen = self.services.entry(service.id).or_default();
-            if let Some(old) = before
-                .service(service.id)
-                .filter(|old| old.meta.version != service.meta.version)
+            if let Some(old) =
+                before.service(service.id).filter(|old| old.meta.version != service.meta.version)
             {
                 if matches!(command, Command::StackRollback) && returns_to_success {
                     seen.check_rollback(old, service)?;
@@ -201,22 +179,15 @@ impl Rules {
             };
             let history = api.service_history(&service.spec.name).unwrap();
             check_results_stay(&history, &mut seen.results)?;
-            for view in history
-                .iter()
-                .filter(|view| view.outcome == Outcome::Succeeded)
-            {
+            for view in history.iter().filter(|view| view.outcome == Outcome::Succeeded) {
                 let (version, has_tasks) = seen.deployments[&view.number];
                 let is_true = seen.worked.contains(&version) || !has_tasks;
-                ensure(
-                    is_true,
-                    "a deployment only succeeds if its version has served",
-                    || {
-                        format!(
-                            "deployment {} of {}, version {version}",
-                            view.number, service.spec.name
-                        )
-                    },
-                )?;
+                ensure(is_true, "a deployment only succeeds if its version has served", || {
+                    format!(
+                        "deployment {} of {}, version {version}",
+                        view.number, service.spec.name
+                    )
+                })?;
             }
         }
         let history = api.stack_history(STACK).unwrap_or_default();
@@ -233,19 +204,9 @@ impl Rules {
             task.status.state == types::TaskState::Running && is_good(&task.spec)
         };
         let is_at_rest = state.tasks().all(|task| !task.is_runnable() || runs(task));
-        for task in state
-            .tasks()
-            .filter(|task| is_at_rest && task.is_runnable())
-        {
-            let oldest = self
-                .services
-                .get(&task.service_id)
-                .map_or(0, |seen| seen.oldest_secret);
-            ensure(
-                secret(&task.spec) >= oldest,
-                "a new secret reaches all tasks",
-                || task.name(),
-            )?;
+        for task in state.tasks().filter(|task| is_at_rest && task.is_runnable()) {
+            let oldest = self.services.get(&task.service_id).map_or(0, |seen| seen.oldest_secret);
+            ensure(secret(&task.spec) >= oldest, "a new secret reaches all tasks", || task.name())?;
         }
         Ok(())
     }
@@ -263,16 +224,11 @@ impl Rules {
             let is_complete = visitors.sole.is_some_and(|version| version >= oldest)
                 && service.spec.mode.replicas().unwrap_or(3) == visitors.slots.len() as u64;
             ensure(is_complete && !service.is_changing(), RULE, || {
-                format!(
-                    "{}: {visitors:?} {:?}",
-                    service.spec.name, service.update_status
-                )
+                format!("{}: {visitors:?} {:?}", service.spec.name, service.update_status)
             })?;
         }
         let outcome = history.last().unwrap().outcome;
-        ensure(outcome == Outcome::Succeeded, RULE, || {
-            format!("the history says {outcome:?}")
-        })
+        ensure(outcome == Outcome::Succeeded, RULE, || format!("the history says {outcome:?}"))
     }
 }
 
@@ -282,9 +238,7 @@ fn check_results_stay(
 ) -> Result<(), Violation> {
     for view in history.iter().rev().skip(1) {
         let first = *results.entry(view.number).or_insert(view.outcome);
-        ensure(first == view.outcome, "results stay", || {
-            format!("{view:?} was {first:?}")
-        })?;
+        ensure(first == view.outcome, "results stay", || format!("{view:?} was {first:?}"))?;
     }
     Ok(())
 }
@@ -331,9 +285,7 @@ impl Seen {
             // Without tasks, there is no version to keep.
             self.worked.clear();
             self.tried.clear();
-            self.deployments
-                .values_mut()
-                .for_each(|(_, has_tasks)| *has_tasks = false);
+            self.deployments.values_mut().for_each(|(_, has_tasks)| *has_tasks = false);
         }
         Ok(())
     }
@@ -341,14 +293,8 @@ impl Seen {
     fn note_deployment(&mut self, service: &Service) {
         let number = service.present_deployment().number;
         let version = version(&service.spec.task);
-        let is_unproven = self
-            .deployments
-            .values()
-            .any(|known| *known == (version, false));
-        let entry = self
-            .deployments
-            .entry(number)
-            .or_insert((version, !is_unproven));
+        let is_unproven = self.deployments.values().any(|known| *known == (version, false));
+        let entry = self.deployments.entry(number).or_insert((version, !is_unproven));
         entry.1 &= service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
         self.tried.extend(service.open_trial().map(|_| version));
     }
@@ -360,12 +306,8 @@ impl Seen {
         let is_unproven = self.deployments.values().any(|it| *it == (target, false));
         let had_no_replicas = is_unproven && !new.spec.mode.is_global();
         let present = version(&old.spec.task);
-        let has_no_choice = self
-            .worked
-            .difference(&self.rejected)
-            .all(|it| *it == present);
-        self.rejected
-            .extend((!is_good(&old.spec.task)).then_some(present));
+        let has_no_choice = self.worked.difference(&self.rejected).all(|it| *it == present);
+        self.rejected.extend((!is_good(&old.spec.task)).then_some(present));
         // It only undoes a change of placement that came during the rolling update.
         let keeps_passed = target == present && self.passed.contains(&target);
         let has_worked = has_worked || keeps_passed;
@@ -387,9 +329,7 @@ impl Seen {
             && self.tried.contains(&target)
             && target != version(&old.spec.task)
             && !new.spec.update_steps().is_empty()
-            && [old, new]
-                .iter()
-                .all(|side| side.spec.mode.replicas() != Some(0));
+            && [old, new].iter().all(|side| side.spec.mode.replicas() != Some(0));
         ensure(
             !needs_trial || new.trial.is_some(),
             "a rejected version never skips its trial",
@@ -402,16 +342,10 @@ impl Seen {
     fn check_kept_changes(&mut self, service: &Service) -> Result<(), Violation> {
         const RULE: &str = "what was removed or replaced does not return";
         self.note_deployment(service);
-        ensure(
-            !self.is_route_removed || !has_second_route(&service.spec),
-            RULE,
-            || "the route".to_owned(),
-        )?;
-        ensure(
-            secret(&service.spec.task) >= self.oldest_secret,
-            RULE,
-            || "the secret".to_owned(),
-        )
+        ensure(!self.is_route_removed || !has_second_route(&service.spec), RULE, || {
+            "the route".to_owned()
+        })?;
+        ensure(secret(&service.spec.task) >= self.oldest_secret, RULE, || "the secret".to_owned())
     }
 
     fn check_status(
@@ -450,19 +384,15 @@ impl Seen {
                 let is_judged = old.spec.update_config.failure_action != FailureAction::Continue
                     && !Behavior::of(&old.stable_spec().task).hangs;
                 let passes_hang = has_passed && is_judged && Behavior::of(&new.spec.task).hangs;
-                ensure(!passes_hang, RULE, || {
-                    "a version that hangs has passed a step".to_owned()
-                })
+                ensure(!passes_hang, RULE, || "a version that hangs has passed a step".to_owned())
             }
         }
     }
 
     fn check_visitors(&mut self, service: &Service, visitors: &Visitors) -> Result<(), Violation> {
-        ensure(
-            !visitors.has_wrong_port,
-            "a task that does not listen gets no requests",
-            || format!("{visitors:?}"),
-        )?;
+        ensure(!visitors.has_wrong_port, "a task that does not listen gets no requests", || {
+            format!("{visitors:?}")
+        })?;
         if visitors.lacks_candidates {
             self.oldest_allowed = 0;
         }

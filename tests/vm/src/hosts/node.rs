@@ -33,32 +33,21 @@ impl Node {
     pub(super) fn start(prepared: &Prepared, dir: &Path) -> Result<Self> {
         let mut machine = Machine::new(prepared.number, &prepared.system, dir)?;
         machine.power_on()?;
-        Ok(Self {
-            host: prepared.host,
-            machine,
-        })
+        Ok(Self { host: prepared.host, machine })
     }
 
     /// Runs a script on the node. It ends at the first error.
     pub(super) fn run(&self, script: &str) -> Result<String> {
-        self.machine
-            .run(&self.command(script))
-            .context(self.host.name)
+        self.machine.run(&self.command(script)).context(self.host.name)
     }
 
     /// Repeats a script on the node until it succeeds.
     pub(super) fn wait_until(&self, script: &str) -> Result<()> {
-        self.machine
-            .wait_until(&self.command(script), CHANGE_MAX)
-            .context(self.host.name)
+        self.machine.wait_until(&self.command(script), CHANGE_MAX).context(self.host.name)
     }
 
     fn command(&self, script: &str) -> String {
-        format!(
-            "{} sh -ec '{}'",
-            self.host.enter,
-            script.replace('\'', r"'\''")
-        )
+        format!("{} sh -ec '{}'", self.host.enter, script.replace('\'', r"'\''"))
     }
 
     /// Waits until all services have started, the firewall among them.
@@ -80,9 +69,7 @@ impl Node {
             curl -fsS http://{HUB}/$(uname -m).tar | tar -x --no-same-owner
             swarmd-*/install.sh"
         );
-        self.machine
-            .run_within(&self.command(&install), INSTALL_MAX)
-            .map(drop)
+        self.machine.run_within(&self.command(&install), INSTALL_MAX).map(drop)
     }
 
     /// Checks that swarm has left the host as it was, and has opened none of its ports.

@@ -35,10 +35,7 @@ pub(super) struct Pair<'a> {
 impl Pair<'_> {
     pub(super) fn test(&self) -> Result<()> {
         self.run_steps().map_err(|error| {
-            anyhow!(
-                "{error:#}\n{}",
-                self.nodes.each_ref().map(Node::diagnosis).concat()
-            )
+            anyhow!("{error:#}\n{}", self.nodes.each_ref().map(Node::diagnosis).concat())
         })
     }
 
@@ -94,14 +91,9 @@ impl Pair<'_> {
     fn deploy(&self, image: &str) -> Result<()> {
         let [manager, worker] = &self.nodes;
         let address = manager.machine.address();
-        manager.run(&format!(
-            "swarmctl init --advertise-addr {address} {PATIENCE}"
-        ))?;
+        manager.run(&format!("swarmctl init --advertise-addr {address} {PATIENCE}"))?;
         let token = manager.run("swarmctl join-token --quiet worker")?;
-        worker.run(&format!(
-            "swarmctl join --token {} {address}:2377",
-            token.trim()
-        ))?;
+        worker.run(&format!("swarmctl join --token {} {address}:2377", token.trim()))?;
         let secrets = SECRETS.join(" ");
         // With this constraint, the worker serves routes too.
         let create = format!(
@@ -121,14 +113,10 @@ impl Pair<'_> {
             node.wait_until("swarmctl ps --format '{{.Names}}' | grep '^web\\.'")?;
             wait_for_both_tasks(node, WEB_PORT)?;
             wait_for_both_tasks(node, 80)?;
-            node.wait_until(&format!(
-                "curl -fsS --max-time 10 http://127.0.0.1:{WEB_PORT}"
-            ))?;
+            node.wait_until(&format!("curl -fsS --max-time 10 http://127.0.0.1:{WEB_PORT}"))?;
             node.check_host()
         })?;
-        measure("exec", || {
-            (1..=2).try_for_each(|slot| self.check_task(slot))
-        })
+        measure("exec", || (1..=2).try_for_each(|slot| self.check_task(slot)))
     }
 
     /// Checks that a task has its secrets, and reaches the outside, both tasks and the published ports.
@@ -182,20 +170,8 @@ fn wait_for_both_tasks(node: &Node, port: u16) -> Result<()> {
     let mut pages = BTreeSet::new();
     wait_for(&format!("both tasks at {url}"), || {
         let mut fetch = Command::new("timeout");
-        fetch.args([
-            "10",
-            busybox::PROGRAM,
-            "wget",
-            "-qO-",
-            "-Y",
-            "off",
-            "--header",
-        ]);
+        fetch.args(["10", busybox::PROGRAM, "wget", "-qO-", "-Y", "off", "--header"]);
         pages.insert(harness::run(fetch.arg(format!("Host: {ROUTE}")).arg(&url))?);
-        Ok(if pages.len() == 2 {
-            Ok(())
-        } else {
-            Err(format!("{pages:?}"))
-        })
+        Ok(if pages.len() == 2 { Ok(()) } else { Err(format!("{pages:?}")) })
     })
 }

@@ -17,14 +17,8 @@ pub(super) struct Host {
 }
 
 /// The defaults of all hosts.
-const PLAIN: Host = Host {
-    name: "",
-    server: Server::Arm,
-    enter: "",
-    check: "",
-    open_ports: None,
-    reload: None,
-};
+const PLAIN: Host =
+    Host { name: "", server: Server::Arm, enter: "", check: "", open_ports: None, reload: None };
 
 /// Neighbors form a cluster, whose manager is the first of them.
 pub(super) static HOSTS: [Host; 6] = [
@@ -80,21 +74,13 @@ pub(super) static HOSTS: [Host; 6] = [
     // Netfilter has its egress hook since Linux 5.16.
     Host {
         name: "host_linux_5_10",
-        server: Server::Debian {
-            release: "bullseye",
-            packages: "",
-            setup: "",
-        },
+        server: Server::Debian { release: "bullseye", packages: "", setup: "" },
         check: "uname -r | grep '^5\\.10\\.'",
         ..PLAIN
     },
     Host {
         name: "host_docker",
-        server: Server::Debian {
-            release: "trixie",
-            packages: "docker.io,docker-cli",
-            setup: "",
-        },
+        server: Server::Debian { release: "trixie", packages: "docker.io,docker-cli", setup: "" },
         // Docker's own containers must keep their network.
         check: "docker image inspect busybox || tar -c /usr/bin/busybox | docker import - busybox
             iptables -S FORWARD | grep -x -- '-P FORWARD DROP'

@@ -26,12 +26,7 @@ fn peer(number: u128) -> Peer {
 }
 
 fn settings(keys: Vec<SecretBytes>) -> NetworkSettings {
-    NetworkSettings {
-        index: 3,
-        data_path_port: 4789,
-        proxy: None,
-        gossip_keys: keys,
-    }
+    NetworkSettings { index: 3, data_path_port: 4789, proxy: None, gossip_keys: keys }
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,19 +45,10 @@ async fn records_are_applied_saved_and_restored() {
     ];
     networks.apply(first, true);
     assert!(received.has_changed().unwrap());
-    networks.apply(
-        vec![Change::RemoveNetwork(network(2).id.to_string())],
-        false,
-    );
+    networks.apply(vec![Change::RemoveNetwork(network(2).id.to_string())], false);
     // An invalid record does not affect the others.
-    let broken = proto::objects::Network {
-        id: "no id".to_owned(),
-        ..Default::default()
-    };
-    let more = vec![
-        Change::UpdateNetwork(broken),
-        Change::UpdateNetwork((&network(3)).into()),
-    ];
+    let broken = proto::objects::Network { id: "no id".to_owned(), ..Default::default() };
+    let more = vec![Change::UpdateNetwork(broken), Change::UpdateNetwork((&network(3)).into())];
     networks.apply(more, false);
     let last = received.borrow_and_update().clone().unwrap();
     networks.apply(vec![], false);
@@ -78,17 +64,11 @@ async fn records_are_applied_saved_and_restored() {
     let again = Arc::new(NoNetworks::default());
     let received = again.endpoints.subscribe();
     let mut networks = EndpointStore::open(files, again);
-    let kept = EndpointTable {
-        settings: Some(settings(vec![])),
-        ..EndpointTable::clone(&last)
-    };
+    let kept = EndpointTable { settings: Some(settings(vec![])), ..EndpointTable::clone(&last) };
     assert_eq!(received.borrow().as_deref(), Some(&kept));
     // A complete set without networks removes all of them.
     networks.apply(vec![], true);
-    assert_eq!(
-        received.borrow().as_deref(),
-        Some(&EndpointTable::default())
-    );
+    assert_eq!(received.borrow().as_deref(), Some(&EndpointTable::default()));
 }
 
 #[tokio::test]

@@ -24,10 +24,7 @@ async fn events_are_sent_until_a_leader_acknowledges_them() {
     let first = outbox.next().await;
     assert_eq!(ids(&first), ["0", "1", "2"]);
     report(&journal, 3..4);
-    assert!(
-        outbox.next().now_or_never().is_none(),
-        "one message at a time"
-    );
+    assert!(outbox.next().now_or_never().is_none(), "one message at a time");
     // The leader has changed before it responded, and the agent starts again.
     drop(outbox);
     let mut outbox = events.open().await;
@@ -42,10 +39,7 @@ async fn events_are_sent_until_a_leader_acknowledges_them() {
     events.forget().await;
     let mut outbox = events.open().await;
     outbox.resend();
-    assert!(
-        outbox.next().now_or_never().is_none(),
-        "another swarm receives nothing"
-    );
+    assert!(outbox.next().now_or_never().is_none(), "another swarm receives nothing");
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,19 +50,14 @@ async fn leader_learns_how_many_events_are_missing() {
     // The report that audit events may be among them displaces one more.
     let mut outbox = events.open().await;
     let message = outbox.next().await;
-    assert_eq!(
-        (&*message.events[0].action, &*message.events[1].id),
-        ("missed", "15001")
-    );
+    assert_eq!((&*message.events[0].action, &*message.events[1].id), ("missed", "15001"));
     assert_eq!(message.events[0].attributes["events"], "15001");
 }
 
 const NOW: Timestamp = Timestamp(5_000_000_000);
 
 fn audit(events: &NodeEvents, id: &str) {
-    events
-        .journal()
-        .report(Event::local(NOW, EventKind::Audit, "exec_start", id));
+    events.journal().report(Event::local(NOW, EventKind::Audit, "exec_start", id));
 }
 
 /// Confirms all events, and returns those of the audit log.
@@ -77,12 +66,7 @@ async fn deliver(events: &NodeEvents) -> Vec<Event> {
     outbox.resend();
     while let Some(message) = outbox.next().now_or_never() {
         outbox.acknowledge(message.sequence);
-        all.extend(
-            message
-                .events
-                .into_iter()
-                .map(|event| Event::try_from(event).unwrap()),
-        );
+        all.extend(message.events.into_iter().map(|event| Event::try_from(event).unwrap()));
     }
     assert!(all.is_sorted_by(|first, second| first.index < second.index));
     all.retain(|event| event.kind == EventKind::Audit);
@@ -91,9 +75,7 @@ async fn deliver(events: &NodeEvents) -> Vec<Event> {
 
 async fn delivered(events: &NodeEvents) -> Vec<String> {
     let events = deliver(events).await.into_iter();
-    events
-        .map(|event| format!("{} {}", event.action, event.id))
-        .collect()
+    events.map(|event| format!("{} {}", event.action, event.id)).collect()
 }
 
 #[tokio::test]
@@ -109,10 +91,7 @@ async fn unconfirmed_audit_events_survive_restarts() {
     audit(&events, "second");
     events.close().await;
     let events = start();
-    assert_eq!(
-        delivered(&events).await,
-        ["exec_start first", "exec_start second"]
-    );
+    assert_eq!(delivered(&events).await, ["exec_start first", "exec_start second"]);
 
     // The daemon crashes.
     audit(&events, "saved");

@@ -9,9 +9,7 @@ use super::task;
 
 impl Publisher {
     async fn order(&self, message: Message) {
-        let message = wire::BrokerMessage {
-            message: Some(message),
-        };
+        let message = wire::BrokerMessage { message: Some(message) };
         self.outgoing.send(Ok(message)).await.unwrap();
     }
 
@@ -47,17 +45,11 @@ async fn logs_are_published_within_credit() {
     session.complete(&[task(1)]).await;
     session.until(1, TaskState::Running).await;
 
-    let three = wire::LogOptions {
-        tail: Some(3),
-        ..Default::default()
-    };
+    let three = wire::LogOptions { tail: Some(3), ..Default::default() };
     publisher.subscribe("a", 1 << 20, three).await;
     assert_eq!(publisher.next().await.tail_length, 3);
     let lines = publisher.next().await;
-    assert_eq!(
-        (lines.subscription_id.as_str(), lines.lines.len()),
-        ("a", 3)
-    );
+    assert_eq!((lines.subscription_id.as_str(), lines.lines.len()), ("a", 3));
     assert_eq!(lines.lines[0].task_id, TaskId::from_number(1).to_string());
     let end = publisher.next().await;
     assert!(end.done && end.error.is_empty());
@@ -67,16 +59,10 @@ async fn logs_are_published_within_credit() {
     publisher.subscribe("c", 1 << 20, Default::default()).await;
     assert_eq!(publisher.next().await.subscription_id, "c");
     assert!(publisher.next().await.done);
-    let more = wire::Credit {
-        subscription_id: "b".to_owned(),
-        bytes: 10_000,
-    };
+    let more = wire::Credit { subscription_id: "b".to_owned(), bytes: 10_000 };
     publisher.order(Message::Credit(more)).await;
     let lines = publisher.next().await;
-    assert_eq!(
-        (lines.subscription_id.as_str(), lines.lines.len()),
-        ("b", 10)
-    );
+    assert_eq!((lines.subscription_id.as_str(), lines.lines.len()), ("b", 10));
 }
 
 #[tokio::test]
@@ -87,10 +73,7 @@ async fn follow_includes_later_tasks() {
     node.start(&["m1"]);
     let mut session = manager.session().await;
     let mut publisher = manager.publisher().await;
-    let follow = wire::LogOptions {
-        follow: true,
-        ..Default::default()
-    };
+    let follow = wire::LogOptions { follow: true, ..Default::default() };
     publisher.subscribe("a", 1 << 20, follow).await;
     assert!(publisher.next().await.caught_up);
     session.complete(&[task(1)]).await;
@@ -118,20 +101,8 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
     let mut all: Vec<u64> = (0..30).map(|line| line / 6 * 100 + line % 3 + 1).collect();
     all.sort_unstable();
     for follow in [false, true] {
-        for tail in [
-            None,
-            Some(0),
-            Some(1),
-            Some(7),
-            Some(30),
-            Some(1000),
-            Some(u64::MAX),
-        ] {
-            let options = wire::LogOptions {
-                follow,
-                tail,
-                ..Default::default()
-            };
+        for tail in [None, Some(0), Some(1), Some(7), Some(30), Some(1000), Some(u64::MAX)] {
+            let options = wire::LogOptions { follow, tail, ..Default::default() };
             let id = format!("{follow} {tail:?}");
             publisher.subscribe(&id, 1 << 20, options).await;
             let mut times = vec![];

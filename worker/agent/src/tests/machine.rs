@@ -36,9 +36,7 @@ impl Machine {
     /// Ends a container as if its program had exited.
     pub(super) fn exit(&self, task: u128, code: i32) {
         let containers = self.containers.lock().unwrap();
-        containers[&TaskId::from_number(task)]
-            .exit
-            .send_replace(Some(code));
+        containers[&TaskId::from_number(task)].exit.send_replace(Some(code));
     }
 
     pub(super) fn fail_next(&self, request: &'static str, error: Error) {
@@ -55,20 +53,12 @@ impl Machine {
     }
 
     pub(super) fn has_container(&self, task: u128) -> bool {
-        self.containers
-            .lock()
-            .unwrap()
-            .contains_key(&TaskId::from_number(task))
+        self.containers.lock().unwrap().contains_key(&TaskId::from_number(task))
     }
 
     fn note(&self, request: &'static str, task: TaskId) -> Result<(), Error> {
-        let number = (0..100)
-            .find(|n| TaskId::from_number(*n) == task)
-            .expect("a test's task");
-        self.requests
-            .lock()
-            .unwrap()
-            .push(format!("{request} {number}"));
+        let number = (0..100).find(|n| TaskId::from_number(*n) == task).expect("a test's task");
+        self.requests.lock().unwrap().push(format!("{request} {number}"));
         let panics = {
             let mut left = self.panics.lock().unwrap();
             let before = *left;
@@ -92,10 +82,7 @@ impl SimulatedExecutor for Sim {
         self.0.description.lock().unwrap().clone()
     }
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
-        Arc::new(SimController {
-            machine: self.0.clone(),
-            id: task.id,
-        })
+        Arc::new(SimController { machine: self.0.clone(), id: task.id })
     }
     fn retain(&self, known: &BTreeSet<TaskId>) {
         let mut containers = self.0.containers.lock().unwrap();
@@ -110,12 +97,7 @@ struct SimController {
 
 impl SimController {
     fn container(&self) -> Option<Arc<Container>> {
-        self.machine
-            .containers
-            .lock()
-            .unwrap()
-            .get(&self.id)
-            .cloned()
+        self.machine.containers.lock().unwrap().get(&self.id).cloned()
     }
 }
 
@@ -129,15 +111,8 @@ impl Controller for SimController {
         while *self.machine.hangs.lock().unwrap() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
-        let container = Arc::new(Container {
-            exit: watch::Sender::new(None),
-        });
-        self.machine
-            .containers
-            .lock()
-            .unwrap()
-            .entry(self.id)
-            .or_insert(container);
+        let container = Arc::new(Container { exit: watch::Sender::new(None) });
+        self.machine.containers.lock().unwrap().entry(self.id).or_insert(container);
         Ok(())
     }
     async fn start(&self) -> Result<(), Error> {
@@ -147,15 +122,8 @@ impl Controller for SimController {
         self.machine.note("wait", self.id)?;
         let gone = || Error::Fatal("the container is gone".to_owned());
         let mut exit = self.container().ok_or_else(gone)?.exit.subscribe();
-        let code = exit
-            .wait_for(Option::is_some)
-            .await
-            .map_err(|_| gone())?
-            .unwrap();
-        Ok(Exit {
-            code,
-            reason: String::new(),
-        })
+        let code = exit.wait_for(Option::is_some).await.map_err(|_| gone())?.unwrap();
+        Ok(Exit { code, reason: String::new() })
     }
     async fn shutdown(&self) -> Result<(), Error> {
         self.machine.note("shutdown", self.id)?;
@@ -175,11 +143,7 @@ impl Controller for SimController {
     fn status(&self) -> Option<ContainerStatus> {
         let container = self.container()?;
         let exit_code = *container.exit.borrow();
-        Some(ContainerStatus {
-            pid: 1,
-            exit_code,
-            ..ContainerStatus::default()
-        })
+        Some(ContainerStatus { pid: 1, exit_code, ..ContainerStatus::default() })
     }
     fn problem(&self) -> watch::Receiver<String> {
         self.machine.problem.subscribe()
@@ -200,10 +164,7 @@ impl Controller for SimController {
             details: Default::default(),
         };
         let times = (0..10).map(|line| 100 * (line / 2) + number);
-        let lines = times
-            .filter(|at| *at >= options.since.0)
-            .map(line)
-            .collect();
+        let lines = times.filter(|at| *at >= options.since.0).map(line).collect();
         let end = futures::stream::once(async move {
             if options.follow {
                 drop(container.exit.subscribe().wait_for(Option::is_some).await);

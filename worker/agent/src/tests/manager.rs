@@ -43,15 +43,9 @@ impl ManagerDialer for Network {
         let mut client = Some(client);
         let connect = tower::service_fn(move |_| {
             let client = client.take();
-            async move {
-                client
-                    .map(TokioIo::new)
-                    .ok_or_else(|| std::io::Error::other("once only"))
-            }
+            async move { client.map(TokioIo::new).ok_or_else(|| std::io::Error::other("once only")) }
         });
-        Ok(Endpoint::from_static("http://manager")
-            .connect_with_connector(connect)
-            .await?)
+        Ok(Endpoint::from_static("http://manager").connect_with_connector(connect).await?)
     }
 }
 
@@ -95,11 +89,8 @@ impl Manager {
         let (sessions_tx, sessions) = mpsc::channel(16);
         let (publishers_tx, publishers) = mpsc::channel(16);
         let (leader, leader_rx) = watch::channel(None);
-        let service = Service {
-            sessions: sessions_tx,
-            publishers: publishers_tx,
-            leader: leader_rx,
-        };
+        let service =
+            Service { sessions: sessions_tx, publishers: publishers_tx, leader: leader_rx };
         let mut server = JoinSet::new();
         server.spawn(async move {
             let incoming = futures::StreamExt::map(ReceiverStream::new(dialled), |stream| {
@@ -111,46 +102,24 @@ impl Manager {
                 .serve_with_incoming(incoming);
             drop(served.await);
         });
-        Self {
-            sessions,
-            publishers,
-            leader,
-            recovered_at: 0,
-            _server: server,
-        }
+        Self { sessions, publishers, leader, recovered_at: 0, _server: server }
     }
 
     /// Returns the next session with its first message.
     pub(super) async fn session(&mut self) -> Session {
-        self.sessions_within(LONG)
-            .await
-            .expect("a session is opened")
+        self.sessions_within(LONG).await.expect("a session is opened")
     }
 
     pub(super) async fn sessions_within(&mut self, time: Duration) -> Option<Session> {
-        let mut session = tokio::time::timeout(time, self.sessions.recv())
-            .await
-            .ok()??;
-        let first = session
-            .incoming
-            .message()
-            .await
-            .unwrap()
-            .unwrap()
-            .message
-            .unwrap();
-        assert!(
-            matches!(first, agent_message::Message::Register(_)),
-            "{first:?}"
-        );
+        let mut session = tokio::time::timeout(time, self.sessions.recv()).await.ok()??;
+        let first = session.incoming.message().await.unwrap().unwrap().message.unwrap();
+        assert!(matches!(first, agent_message::Message::Register(_)), "{first:?}");
         let started = wire::SessionStarted {
             session_id: "s".to_owned(),
             heartbeat_period: 1_000_000_000,
             recovered_at: self.recovered_at,
         };
-        session
-            .send(manager_message::Message::Started(started))
-            .await;
+        session.send(manager_message::Message::Started(started)).await;
         Some(session)
     }
 
@@ -179,9 +148,7 @@ impl Dispatcher for Service {
         if let Some(leader) = leader {
             let mut status = Status::failed_precondition("not the leader");
             if !leader.is_empty() {
-                status
-                    .metadata_mut()
-                    .insert(proto::LEADER_KEY, leader.parse().unwrap());
+                status.metadata_mut().insert(proto::LEADER_KEY, leader.parse().unwrap());
             }
             return Err(status);
         }
@@ -193,10 +160,7 @@ impl Dispatcher for Service {
             version: 0,
             answers_heartbeats: true,
         };
-        self.sessions
-            .send(session)
-            .await
-            .map_err(|_| Status::unavailable("test is over"))?;
+        self.sessions.send(session).await.map_err(|_| Status::unavailable("test is over"))?;
         Ok(Response::new(ReceiverStream::new(stream)))
     }
 }
@@ -210,10 +174,7 @@ impl LogBroker for Service {
         request: Request<Streaming<proto::logs::PublishMessage>>,
     ) -> Result<Response<Self::PublishStream>, Status> {
         let (outgoing, stream) = mpsc::channel(64);
-        let publisher = Publisher {
-            incoming: request.into_inner(),
-            outgoing,
-        };
+        let publisher = Publisher { incoming: request.into_inner(), outgoing };
         drop(self.publishers.try_send(publisher));
         Ok(Response::new(ReceiverStream::new(stream)))
     }
@@ -221,9 +182,7 @@ impl LogBroker for Service {
 
 impl Session {
     pub(super) async fn send(&self, message: manager_message::Message) {
-        let message = wire::ManagerMessage {
-            message: Some(message),
-        };
+        let message = wire::ManagerMessage { message: Some(message) };
         drop(self.outgoing.send(Ok(message)).await);
     }
 
@@ -233,10 +192,7 @@ impl Session {
 
     /// Sends the complete set of tasks.
     pub(super) async fn complete(&mut self, tasks: &[Task]) {
-        let changes = tasks
-            .iter()
-            .map(|task| Change::UpdateTask(Box::new(task.into())))
-            .collect();
+        let changes = tasks.iter().map(|task| Change::UpdateTask(Box::new(task.into()))).collect();
         self.assign(Kind::Complete, 0, changes).await;
     }
 
@@ -247,10 +203,8 @@ impl Session {
 
     pub(super) async fn assign(&mut self, kind: Kind, applies_to: u64, changes: Vec<Change>) {
         self.number += 1;
-        let changes = changes
-            .into_iter()
-            .map(|c| wire::AssignmentChange { change: Some(c) })
-            .collect();
+        let changes =
+            changes.into_iter().map(|c| wire::AssignmentChange { change: Some(c) }).collect();
         let set = wire::Assignments {
             kind: kind.into(),
             applies_to,
@@ -271,9 +225,7 @@ impl Session {
                 agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}) => {}
                 agent_message::Message::Heartbeat(wire::Heartbeat {}) => {
                     if self.answers_heartbeats {
-                        let ack = wire::HeartbeatAck {
-                            heartbeat_period: 1_000_000_000,
-                        };
+                        let ack = wire::HeartbeatAck { heartbeat_period: 1_000_000_000 };
                         self.send(manager_message::Message::Heartbeat(ack)).await;
                     }
                 }
@@ -297,8 +249,7 @@ impl Session {
     }
 
     pub(super) async fn acknowledge(&self, sequence: u64) {
-        self.send(manager_message::Message::Ack(wire::StatusAck { sequence }))
-            .await;
+        self.send(manager_message::Message::Ack(wire::StatusAck { sequence })).await;
     }
 
     /// Acknowledges reports until this task is in this state. Returns that status.
@@ -395,8 +346,6 @@ impl Node {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
-        tokio::time::timeout(LONG, wait)
-            .await
-            .expect("the condition is met in time");
+        tokio::time::timeout(LONG, wait).await.expect("the condition is met in time");
     }
 }

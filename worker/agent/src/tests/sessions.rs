@@ -21,15 +21,11 @@ async fn restarted_agent_resumes_containers() {
     node.machine.requests();
 
     let (message, ()) = tokio::join!(session.receive(), node.stop());
-    assert!(
-        matches!(message, Some(agent_message::Message::Disconnect(_))),
-        "{message:?}"
-    );
+    assert!(matches!(message, Some(agent_message::Message::Disconnect(_))), "{message:?}");
     drop(session);
     // Without managers the task still runs.
     node.start(&[]);
-    node.until(|node| node.machine.requests() == ["wait 1"])
-        .await;
+    node.until(|node| node.machine.requests() == ["wait 1"]).await;
     node.machine.exit(1, 5);
     node.stop_after_record(1, TaskState::Failed).await;
 
@@ -63,11 +59,7 @@ async fn killed_agent_resumes_containers() {
     session.complete(&[task(1), task(2), task(3)]).await;
     session.until(3, TaskState::Running).await;
     let calls = node.machine.requests();
-    assert!(
-        !calls
-            .iter()
-            .any(|a| a.starts_with("shutdown") || a.starts_with("remove"))
-    );
+    assert!(!calls.iter().any(|a| a.starts_with("shutdown") || a.starts_with("remove")));
     assert!(node.machine.has_container(1) && node.machine.has_container(2));
 }
 
@@ -75,20 +67,15 @@ async fn killed_agent_resumes_containers() {
 #[tokio::test]
 async fn agent_follows_the_managers_of_the_last_recovery() {
     let network = Network::default();
-    let (mut old, mut new) = (
-        Manager::start(&network, "m1"),
-        Manager::start(&network, "m2"),
-    );
+    let (mut old, mut new) = (Manager::start(&network, "m1"), Manager::start(&network, "m2"));
     new.recovered_at = 5;
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = old.session().await;
     session.complete(&[task(1)]).await;
     session.until(1, TaskState::Running).await;
-    let announcement = Announcement {
-        recovered_at: Timestamp(5),
-        managers: [(2, "m2".to_owned())].into(),
-    };
+    let announcement =
+        Announcement { recovered_at: Timestamp(5), managers: [(2, "m2".to_owned())].into() };
     node.announcements.send_replace(announcement);
     let session = new.session().await;
     assert!(node.machine.has_container(1), "the task keeps running");
@@ -177,8 +164,7 @@ async fn unacknowledged_statuses_are_reported_again() {
     session.complete(&[task(1)]).await;
     let (_, first) = session.batch().await;
     assert_eq!(first[0].0, TaskId::from_number(1));
-    node.until(|node| node.machine.requests().contains(&"wait 1".to_owned()))
-        .await;
+    node.until(|node| node.machine.requests().contains(&"wait 1".to_owned())).await;
     drop(session);
 
     let mut session = manager.session().await;
@@ -195,10 +181,7 @@ async fn unacknowledged_statuses_are_reported_again() {
     stored.status.applied_at = types::Timestamp(9);
     session.complete(&[stored, task(2)]).await;
     let (_, reports) = session.batch().await;
-    assert!(
-        reports.iter().all(|(id, _)| *id == TaskId::from_number(2)),
-        "{reports:?}"
-    );
+    assert!(reports.iter().all(|(id, _)| *id == TaskId::from_number(2)), "{reports:?}");
 }
 
 #[tokio::test]
@@ -258,11 +241,7 @@ async fn unresponsive_manager_is_replaced() {
         _ = second.session() => {}
         message = session.receive() => assert!(message.is_none(), "{message:?}"),
     }
-    assert!(
-        silent.elapsed() < Duration::from_secs(4),
-        "{:?}",
-        silent.elapsed()
-    );
+    assert!(silent.elapsed() < Duration::from_secs(4), "{:?}", silent.elapsed());
 }
 
 /// Otherwise overloaded nodes would reconnect all the time, which increases the load.
@@ -349,9 +328,7 @@ impl Node {
     async fn stop_after_record(&mut self, number: u128, state: TaskState) {
         use prost::Message;
         self.until(|node| {
-            let path = node
-                .file("tasks")
-                .join(TaskId::from_number(number).as_str());
+            let path = node.file("tasks").join(TaskId::from_number(number).as_str());
             let bytes = std::fs::read(path).unwrap();
             let record = wire::TaskRecord::decode(bytes.as_slice()).unwrap();
             record.task.unwrap().status.unwrap().state == u32::from(state.number())

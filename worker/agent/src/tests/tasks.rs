@@ -33,10 +33,7 @@ async fn task_runs_completes_and_is_removed() {
     let (_manager, node, mut session) = in_session().await;
     session.complete(&[task(1)]).await;
     let status = session.until(1, TaskState::Running).await;
-    assert_eq!(
-        (status.message.as_str(), status.err.as_str()),
-        ("started", "")
-    );
+    assert_eq!((status.message.as_str(), status.err.as_str()), ("started", ""));
     assert_eq!(status.container_status.unwrap().pid, 1);
     assert!(status.timestamp.is_set() && node.has_record(1));
 
@@ -45,19 +42,11 @@ async fn task_runs_completes_and_is_removed() {
     assert_eq!(status.err, "task: non-zero exit (3)");
     assert_eq!(status.container_status.unwrap().exit_code, Some(3));
     assert_eq!(node.machine.requests(), ["prepare 1", "start 1", "wait 1"]);
-    assert!(
-        node.machine.has_container(1),
-        "its logs are still available"
-    );
+    assert!(node.machine.has_container(1), "its logs are still available");
 
     session.change(vec![remove(1)]).await;
-    node.until(|node| !node.machine.has_container(1) && !node.has_record(1))
-        .await;
-    assert_eq!(
-        node.machine.requests(),
-        ["remove 1"],
-        "an exited container is not stopped again"
-    );
+    node.until(|node| !node.machine.has_container(1) && !node.has_record(1)).await;
+    assert_eq!(node.machine.requests(), ["remove 1"], "an exited container is not stopped again");
 }
 
 #[tokio::test]
@@ -65,17 +54,12 @@ async fn exit_is_reported_immediately() {
     let (_manager, node, mut session) = in_session().await;
     session.complete(&[task(1)]).await;
     session.until(1, TaskState::Running).await;
-    node.until(|node| node.machine.requests().contains(&"wait 1".to_owned()))
-        .await;
+    node.until(|node| node.machine.requests().contains(&"wait 1".to_owned())).await;
     tokio::time::pause();
     let before = tokio::time::Instant::now();
     node.machine.exit(1, 137);
     session.until(1, TaskState::Failed).await;
-    assert_eq!(
-        before.elapsed(),
-        Duration::ZERO,
-        "the paused clock does not advance during work"
-    );
+    assert_eq!(before.elapsed(), Duration::ZERO, "the paused clock does not advance during work");
 }
 
 #[tokio::test]
@@ -83,35 +67,16 @@ async fn desired_state_only_increases() {
     let (_manager, node, mut session) = in_session().await;
     session.complete(&[desired(1, TaskState::Ready)]).await;
     session.until(1, TaskState::Ready).await;
-    session
-        .change(vec![update(desired(1, TaskState::Running))])
-        .await;
+    session.change(vec![update(desired(1, TaskState::Running))]).await;
     session.until(1, TaskState::Running).await;
-    session
-        .change(vec![update(desired(1, TaskState::Ready))])
-        .await;
-    session
-        .change(vec![update(desired(1, TaskState::Shutdown))])
-        .await;
+    session.change(vec![update(desired(1, TaskState::Ready))]).await;
+    session.change(vec![update(desired(1, TaskState::Shutdown))]).await;
     session.until(1, TaskState::Shutdown).await;
-    session
-        .change(vec![
-            update(desired(1, TaskState::Running)),
-            update(task(2)),
-        ])
-        .await;
+    session.change(vec![update(desired(1, TaskState::Running)), update(task(2))]).await;
     session.until(2, TaskState::Running).await;
     let calls = node.machine.requests();
-    assert_eq!(
-        calls.iter().filter(|a| a.starts_with("start 1")).count(),
-        1,
-        "{calls:?}"
-    );
-    assert_eq!(
-        calls.iter().filter(|a| a.starts_with("shutdown")).count(),
-        1,
-        "{calls:?}"
-    );
+    assert_eq!(calls.iter().filter(|a| a.starts_with("start 1")).count(), 1, "{calls:?}");
+    assert_eq!(calls.iter().filter(|a| a.starts_with("shutdown")).count(), 1, "{calls:?}");
 }
 
 #[tokio::test]
@@ -140,11 +105,7 @@ async fn stop_signal_waits_for_the_stop_delay() {
             node.machine.exit(number, 0);
         }
         session.until(number, TaskState::Shutdown).await;
-        assert_eq!(
-            before.elapsed() < DELAY,
-            exits,
-            "a container that exits ends the delay"
-        );
+        assert_eq!(before.elapsed() < DELAY, exits, "a container that exits ends the delay");
         tokio::time::resume();
     }
 }
@@ -156,11 +117,7 @@ async fn complete_set_removes_missing_tasks() {
     session.until(2, TaskState::Running).await;
     session.complete(&[task(2)]).await;
     node.until(|node| !node.machine.has_container(1)).await;
-    assert!(
-        node.machine
-            .requests()
-            .ends_with(&["shutdown 1".to_owned(), "remove 1".to_owned()])
-    );
+    assert!(node.machine.requests().ends_with(&["shutdown 1".to_owned(), "remove 1".to_owned()]));
     assert!(node.machine.has_container(2));
 }
 
@@ -169,8 +126,7 @@ async fn removed_task_cancels_its_current_step() {
     let (_manager, node, mut session) = in_session().await;
     node.machine.hang_in_prepare(true);
     session.complete(&[task(1)]).await;
-    node.until(|node| node.machine.requests().contains(&"prepare 1".to_owned()))
-        .await;
+    node.until(|node| node.machine.requests().contains(&"prepare 1".to_owned())).await;
     session.change(vec![remove(1)]).await;
     node.until(|node| !node.has_record(1)).await;
     assert_eq!(node.machine.requests(), ["shutdown 1", "remove 1"]);
@@ -224,10 +180,7 @@ async fn orphaned_task_is_stopped() {
     session.complete(&[task(1)]).await;
     session.until(1, TaskState::Running).await;
     let mut orphan = task(1);
-    orphan.status = TaskStatus {
-        state: TaskState::Orphaned,
-        ..TaskStatus::default()
-    };
+    orphan.status = TaskStatus { state: TaskState::Orphaned, ..TaskStatus::default() };
     session.complete(&[orphan]).await;
     session.until(1, TaskState::Shutdown).await;
     assert!(node.machine.requests().contains(&"shutdown 1".to_owned()));
@@ -236,32 +189,21 @@ async fn orphaned_task_is_stopped() {
 #[tokio::test]
 async fn errors_reject_task_or_are_retried() {
     let (_manager, node, mut session) = in_session().await;
-    node.machine
-        .fail_next("prepare", Error::Fatal("No such image: x".to_owned()));
+    node.machine.fail_next("prepare", Error::Fatal("No such image: x".to_owned()));
     session.complete(&[task(1)]).await;
     let status = session.until(1, TaskState::Rejected).await;
-    assert_eq!(
-        (status.message.as_str(), status.err.as_str()),
-        ("preparing", "No such image: x")
-    );
+    assert_eq!((status.message.as_str(), status.err.as_str()), ("preparing", "No such image: x"));
 
-    node.machine
-        .fail_next("start", Error::Temporary("busy".to_owned()));
+    node.machine.fail_next("start", Error::Temporary("busy".to_owned()));
     session.change(vec![update(task(2))]).await;
     let before = tokio::time::Instant::now();
     let status = session.until(2, TaskState::Starting).await;
-    let troubled = if status.err.is_empty() {
-        session.until(2, TaskState::Starting).await
-    } else {
-        status
-    };
+    let troubled =
+        if status.err.is_empty() { session.until(2, TaskState::Starting).await } else { status };
     assert_eq!(troubled.err, "busy");
     let status = session.until(2, TaskState::Running).await;
     assert_eq!(status.err, "", "the error is cleared after success");
-    assert!(
-        before.elapsed() >= Duration::from_secs(1),
-        "not before one second"
-    );
+    assert!(before.elapsed() >= Duration::from_secs(1), "not before one second");
 }
 
 #[tokio::test]
@@ -277,7 +219,6 @@ async fn task_of_newer_release_is_rejected() {
 impl Session {
     async fn change_complete(&mut self, task: proto::objects::Task) {
         let kind = proto::dispatcher::assignments::Kind::Complete;
-        self.assign(kind, 0, vec![Change::UpdateTask(Box::new(task))])
-            .await;
+        self.assign(kind, 0, vec![Change::UpdateTask(Box::new(task))]).await;
     }
 }

@@ -60,9 +60,7 @@ impl Containers {
             author: request.author,
             message: request.message,
         };
-        let local = local
-            .filter(|_| request.pause && found.is_running())
-            .cloned();
+        let local = local.filter(|_| request.pause && found.is_running()).cloned();
         // A client that disconnects must not leave the container paused.
         let committed = self.commits.spawn(async move {
             let paused = match &local {
@@ -96,9 +94,8 @@ async fn commit(
     changes: CommitChanges,
 ) -> Result<ImageId, Error> {
     let mut transfer = container.transfer_files(&FileRequest::Layer)?;
-    let layer = transfer
-        .take_output()
-        .map_err(|error| ErrorKind::Internal.error(error.to_string()))?;
+    let layer =
+        transfer.take_output().map_err(|error| ErrorKind::Internal.error(error.to_string()))?;
     let committed = blocking(move || images.commit(layer, name, changes)).await;
     match (committed, transfer.finish().await) {
         (Err(image::Error::Truncated { .. }), Err(error)) => Err(error.into()),
@@ -126,10 +123,7 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
         config.env.retain(is_other);
     }
     config.env = [spec.env.clone(), config.env].concat();
-    let check = spec
-        .healthcheck
-        .clone()
-        .filter(|check| !check.test.is_empty());
+    let check = spec.healthcheck.clone().filter(|check| !check.test.is_empty());
     config.healthcheck = check.or(config.healthcheck);
     if !spec.user.is_empty() {
         config.user.clone_from(&spec.user);
@@ -144,10 +138,7 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
 /// Takes the settings that the description of a container has already merged with those of its image, and
 /// those that only matter to builds.
 fn add_described(config: &mut ImageConfig, container: ContainerDocument) {
-    for (name, list) in [
-        ("OnBuild", &mut config.on_build),
-        ("Shell", &mut config.shell),
-    ] {
+    for (name, list) in [("OnBuild", &mut config.on_build), ("Shell", &mut config.shell)] {
         let requested = container.requested.get(name).cloned().unwrap_or_default();
         let requested: Vec<String> = serde_json::from_value(requested).unwrap_or_default();
         if !requested.is_empty() {
@@ -185,10 +176,7 @@ mod tests {
         assert_eq!(config.cmd, ["sh"]);
         assert_eq!(config.env, ["B=4", "C", "A=1"]);
         assert_eq!((&*config.user, &*config.working_dir), ("web", "/srv"));
-        let command = ContainerSpec {
-            command: texts(&["/other"]),
-            ..ContainerSpec::default()
-        };
+        let command = ContainerSpec { command: texts(&["/other"]), ..ContainerSpec::default() };
         assert_eq!(settings(image, &command).cmd, [""; 0]);
     }
 }

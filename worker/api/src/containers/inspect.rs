@@ -63,11 +63,7 @@ impl Containers {
         let described = self.executor()?.inspect(task, container, image, with_size);
         let document = described.await;
         let document = document.map_err(|error| ErrorKind::Internal.error(chain(&error)))?;
-        let document = ContainerDocument {
-            id,
-            name,
-            ..document
-        };
+        let document = ContainerDocument { id, name, ..document };
         let owner = local.as_ref().and_then(|local| self.network_owner(local));
         let networks = self.executor()?.networks();
         let added = local.iter().flat_map(|local| &local.status.added_networks);
@@ -140,11 +136,7 @@ fn describe_local(
     }
     if container.has_ports() {
         for port in &container.spec.exposed_ports {
-            document
-                .network_settings
-                .ports
-                .entry(port.clone())
-                .or_default();
+            document.network_settings.ports.entry(port.clone()).or_default();
         }
     } else {
         document.network_settings.ports.clear();
@@ -161,11 +153,7 @@ fn describe_local(
 fn with_network_names(spec: &LocalSpec, networks: &Networks) -> LocalSpec {
     let mut spec = spec.clone();
     let mut keys: Vec<&mut String> = vec![];
-    keys.extend(
-        spec.networks
-            .iter_mut()
-            .map(|endpoint| &mut endpoint.network),
-    );
+    keys.extend(spec.networks.iter_mut().map(|endpoint| &mut endpoint.network));
     if let NetworkMode::Named(key) = &mut spec.network_mode {
         keys.push(key);
     }

@@ -38,10 +38,7 @@ impl Containers {
         let (local, tasks) = (self.local()?.clone(), self.tasks().await);
         let executor = self.executor()?.clone();
         let mut containers = blocking(move || {
-            let mut images = Images {
-                executor,
-                known: BTreeMap::new(),
-            };
+            let mut images = Images { executor, known: BTreeMap::new() };
             let mut containers: Vec<_> = local
                 .list()
                 .iter()
@@ -81,10 +78,8 @@ impl Containers {
         };
         let mut containers = self.list(options).await?;
         selection.apply(&mut containers)?;
-        let ids: BTreeSet<&str> = containers
-            .iter()
-            .map(|container| container.id.as_str())
-            .collect();
+        let ids: BTreeSet<&str> =
+            containers.iter().map(|container| container.id.as_str()).collect();
         let mut documents = self.describe_each(|id| ids.contains(id)).await;
         let described = containers.into_iter().filter_map(|container| {
             // The node keeps the records of tasks longer than their containers.
@@ -99,14 +94,9 @@ impl Containers {
 
 fn add_details(container: &mut Container, document: &ContainerDocument) {
     for (name, endpoint) in &document.network_settings.networks {
-        container
-            .network_keys
-            .extend([name.clone(), endpoint.network_id.clone()]);
+        container.network_keys.extend([name.clone(), endpoint.network_id.clone()]);
     }
-    let targets = document
-        .mounts
-        .iter()
-        .map(|mount| mount.destination.clone());
+    let targets = document.mounts.iter().map(|mount| mount.destination.clone());
     container.mount_targets = targets.collect();
 }
 
@@ -157,11 +147,7 @@ fn container(
     let ancestors = images.executor.images().ancestors(container.image);
     let is_held = images.executor.runtime().is_held(container.id.as_str());
     let (config, image_bytes) = images.get(container.image);
-    let size_bytes = if with_size {
-        local.size(container.id)
-    } else {
-        0
-    };
+    let size_bytes = if with_size { local.size(container.id) } else { 0 };
     let networks = spec.networks.iter().map(|one| one.network.clone());
     let mode = match spec.network_mode {
         NetworkMode::Listed => spec.networks.is_empty().then_some(&NetworkMode::Bridge),
@@ -183,11 +169,7 @@ fn container(
         finished: Timestamp(status.finished_at),
         state,
         exit_code: status.exit.code,
-        health: if container.is_running() {
-            health
-        } else {
-            String::new()
-        },
+        health: if container.is_running() { health } else { String::new() },
         ports: match container.has_ports() {
             true => ports(&status.ports, &spec.exposed_ports),
             false => vec![],
@@ -197,11 +179,7 @@ fn container(
         mounts: mounts(&spec.task.container),
         is_task: false,
         size_bytes,
-        total_size_bytes: if with_size {
-            size_bytes + image_bytes
-        } else {
-            0
-        },
+        total_size_bytes: if with_size { size_bytes + image_bytes } else { 0 },
         restart_count: container.restart_count(),
         network_keys: vec![],
         mount_targets: vec![],
@@ -214,10 +192,8 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
     let image = images.executor.images().resolve(&spec.image).ok();
     let config = image.map(|id| images.get(id).0.clone()).unwrap_or_default();
     let container = status.container_status.clone().unwrap_or_default();
-    let (has_started, has_ended) = (
-        status.state >= TaskState::Starting,
-        status.state.is_terminal(),
-    );
+    let (has_started, has_ended) =
+        (status.state >= TaskState::Starting, status.state.is_terminal());
     Container {
         id: container_id(task.id),
         name: task.container_name(),
@@ -225,16 +201,8 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
         image_id: image.map_or_else(String::new, |id| id.to_string()),
         command: containers::whole_command(spec, &config),
         created: task.meta.created_at,
-        started: if has_started {
-            status.timestamp
-        } else {
-            Timestamp::default()
-        },
-        finished: if has_ended {
-            status.timestamp
-        } else {
-            Timestamp::default()
-        },
+        started: if has_started { status.timestamp } else { Timestamp::default() },
+        finished: if has_ended { status.timestamp } else { Timestamp::default() },
         state: match status.state {
             _ if has_ended => listed::State::Exited,
             _ if images.executor.runtime().is_held(task.id.as_str()) => listed::State::Paused,
@@ -292,11 +260,7 @@ fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> 
     let exposed = exposed.flat_map(|(protocol, numbers)| numbers.map(move |it| (protocol, it)));
     let new = exposed.filter(|port| known.insert(*port));
     for (protocol, target_port) in new.take(EXPOSED_MAX) {
-        let port = PublishedPort {
-            protocol,
-            target_port,
-            ..PublishedPort::default()
-        };
+        let port = PublishedPort { protocol, target_port, ..PublishedPort::default() };
         ports.push(port);
     }
     ports

@@ -19,10 +19,7 @@ impl Containers {
     ) -> Result<BoxStream<'static, Result<Vec<LogLine>, Error>>, Error> {
         let found = self.any_container(key).await?;
         let container = self.open(&found).await?;
-        let batches = self
-            .executor()?
-            .logs(found.task.id, container, options)
-            .await;
+        let batches = self.executor()?.logs(found.task.id, container, options).await;
         let failed = |error| ErrorKind::Internal.error(chain(&error));
         Ok(batches.map(move |batch| batch.map_err(failed)).boxed())
     }

@@ -70,17 +70,11 @@ impl Containers {
     /// If several containers match the key.
     pub async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Error> {
         if let Some(found) = self.by_id(key).await {
-            return Ok(Some(FoundContainer {
-                id: found.task.id,
-                is_exact: true,
-            }));
+            return Ok(Some(FoundContainer { id: found.task.id, is_exact: true }));
         }
         let containers = self.containers().await;
         let found = select(&containers, key)?;
-        Ok(found.map(|(found, is_exact)| FoundContainer {
-            id: found.task.id,
-            is_exact,
-        }))
+        Ok(found.map(|(found, is_exact)| FoundContainer { id: found.task.id, is_exact }))
     }
 
     /// A local container.
@@ -242,10 +236,7 @@ mod tests {
         let task = Task {
             service_name: service.to_owned(),
             slot,
-            status: TaskStatus {
-                state,
-                ..TaskStatus::default()
-            },
+            status: TaskStatus { state, ..TaskStatus::default() },
             ..task(number)
         };
         NodeContainer { task }

@@ -89,10 +89,7 @@ fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
         let values = columns.iter().map(|it| (it.value)(&process, machine));
         processes.push(values.collect());
     }
-    ProcessList {
-        titles: columns.iter().map(|it| it.title.to_owned()).collect(),
-        processes,
-    }
+    ProcessList { titles: columns.iter().map(|it| it.title.to_owned()).collect(), processes }
 }
 
 impl Machine {

@@ -37,11 +37,7 @@ impl Containers {
         }
         let spec = &found.task.spec.container;
         let own = self.describe(found.id(), false).await?.config.stop_signal;
-        let signal = options
-            .signal
-            .or(own.parse().ok())
-            .unwrap_or(Signal::TERM)
-            .number();
+        let signal = options.signal.or(own.parse().ok()).unwrap_or(Signal::TERM).number();
         let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
         let (executor, container) = (self.executor()?, self.open(&found).await?);
         let event = |action| executor.event(&found.task, None, action);

@@ -156,10 +156,7 @@ impl Containers {
             is_local: it.task.is_local(),
             service: it.task.service_name,
         };
-        containers
-            .filter(NodeContainer::is_running)
-            .map(named)
-            .collect()
+        containers.filter(NodeContainer::is_running).map(named).collect()
     }
 
     /// The latest measurement, or a new one for a client with this time between its responses. Each of
@@ -226,18 +223,12 @@ impl Measurement {
         let selected: BTreeSet<&str> = selected.map(|it| it.id.as_str()).collect();
         let is_selected = |it: &&Running| keys.is_empty() || selected.contains(it.id.as_str());
         let containers = self.containers.iter().filter(is_selected);
-        containers
-            .filter_map(|running| self.usage(running))
-            .collect()
+        containers.filter_map(|running| self.usage(running)).collect()
     }
 
     /// The statistics of a container, if it still runs.
     fn usage(&self, container: &Running) -> Option<Usage> {
-        let ContainerStatistics {
-            usage,
-            limits,
-            traffic,
-        } = self.statistics.get(&container.id)?;
+        let ContainerStatistics { usage, limits, traffic } = self.statistics.get(&container.id)?;
         let limit = |own: Option<u64>, machine: Option<u64>| {
             own.into_iter().chain(machine).min().unwrap_or_default()
         };
@@ -286,10 +277,7 @@ mod tests {
             is_local: service == "db",
         };
         let memory = |memory_bytes| ContainerStatistics {
-            limits: Limits {
-                nano_cpus: None,
-                memory_bytes,
-            },
+            limits: Limits { nano_cpus: None, memory_bytes },
             ..ContainerStatistics::default()
         };
         let statistics = [("1", None), ("2", Some(5)), ("3", Some(50))];
@@ -297,10 +285,7 @@ mod tests {
         let measurement = Measurement {
             started: Instant::now(),
             time: Timestamp::from_secs(1),
-            machine: Limits {
-                nano_cpus: Some(2),
-                memory_bytes: Some(10),
-            },
+            machine: Limits { nano_cpus: Some(2), memory_bytes: Some(10) },
             // The last one has just exited.
             containers: Arc::new(vec![
                 container("1", "web"),
@@ -320,9 +305,7 @@ mod tests {
             let keys: Vec<String> = keys.iter().map(ToString::to_string).collect();
             let response = measurement.selected(&keys);
             let found = response.iter();
-            let found: Vec<_> = found
-                .map(|it| (it.name.as_str(), it.memory_limit_bytes))
-                .collect();
+            let found: Vec<_> = found.map(|it| (it.name.as_str(), it.memory_limit_bytes)).collect();
             assert_eq!(found, expected, "{keys:?}");
             assert!(response.iter().all(|it| it.nano_cpus == 2));
         }

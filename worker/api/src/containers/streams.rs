@@ -41,10 +41,7 @@ impl Containers {
     /// Refuses a `USER[:GROUP]` that a running container does not have.
     pub async fn check_user(&self, key: &str, user: &str) -> Result<(), Error> {
         // Numbers need no entry.
-        if user
-            .bytes()
-            .all(|byte| byte.is_ascii_digit() || byte == b':')
-        {
+        if user.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') {
             return Ok(());
         }
         let (container, user) = (self.running(key).await?, user.to_owned());
@@ -53,10 +50,9 @@ impl Containers {
             return Ok(());
         };
         match check.finish().await {
-            Err(runtime::Error::Files {
-                source: FileError::Refused(reason),
-                ..
-            }) => Err(ErrorKind::Invalid.error(reason)),
+            Err(runtime::Error::Files { source: FileError::Refused(reason), .. }) => {
+                Err(ErrorKind::Invalid.error(reason))
+            }
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -106,10 +102,7 @@ impl Containers {
         &self,
         key: &str,
     ) -> Result<BoxStream<'static, Result<Vec<u8>, Error>>, Error> {
-        let transfer = self
-            .layers(key)
-            .await?
-            .transfer_files(&FileRequest::Export)?;
+        let transfer = self.layers(key).await?.transfer_files(&FileRequest::Export)?;
         let chunks = stream::try_unfold(transfer, |mut transfer| async move {
             let chunk = transfer.next().await?;
             Ok(chunk.map(|chunk| (chunk, transfer)))

@@ -26,10 +26,7 @@ impl Containers {
     /// Waits for a local container. The first poll takes effect, so a start after it cannot be missed.
     pub async fn wait_local(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
         let exit = self.local()?.wait(key, condition).await?;
-        Ok(Exit {
-            code: exit.code,
-            error: exit.error,
-        })
+        Ok(Exit { code: exit.code, error: exit.error })
     }
 
     /// Waits while a container is removed, which loses its files before its name. Returns whether it is gone.
@@ -63,12 +60,7 @@ impl Containers {
         while is_removal_awaited && runtime.attach(found.id()).await?.is_some() {
             tokio::time::sleep(REMOVAL_INTERVAL).await;
         }
-        let error = exit
-            .error
-            .map_or_else(String::new, |fault| fault.to_string());
-        Ok(Exit {
-            code: exit.code,
-            error,
-        })
+        let error = exit.error.map_or_else(String::new, |fault| fault.to_string());
+        Ok(Exit { code: exit.code, error })
     }
 }

@@ -61,10 +61,7 @@ impl Images {
         let images = self.store.list();
         let image = images.iter().find(|image| image.id == id);
         let digest = image.and_then(|image| image.digests.first());
-        Ok(PulledImage {
-            id,
-            digest: digest.map(ToString::to_string).unwrap_or_default(),
-        })
+        Ok(PulledImage { id, digest: digest.map(ToString::to_string).unwrap_or_default() })
     }
 
     /// Uploads an image. `layers` receives each layer.
@@ -74,8 +71,7 @@ impl Images {
         credentials: Option<&Credentials>,
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Error> {
-        self.push_as(name.canonical(), name, credentials, layers)
-            .await
+        self.push_as(name.canonical(), name, credentials, layers).await
     }
 
     /// Uploads the image that `key` selects under a name, which it need not have on this machine.
@@ -105,10 +101,7 @@ impl Images {
             tracing::warn!(image = %name, %error, "failed to record the digest of a pushed image");
         }
         self.store.report("push", name, name);
-        Ok(PushedImage {
-            digest,
-            size_bytes: upload.manifest.len(),
-        })
+        Ok(PushedImage { digest, size_bytes: upload.manifest.len() })
     }
 
     async fn upload(
@@ -138,9 +131,7 @@ impl Images {
             // The client may have disconnected.
             drop(layers.send(layer).await);
         }
-        self.registry
-            .put_manifest(name, &upload.media_type, &upload.manifest, credentials)
-            .await?;
+        self.registry.put_manifest(name, &upload.media_type, &upload.manifest, credentials).await?;
         Ok(())
     }
 
@@ -157,9 +148,7 @@ impl Images {
             return self.push_index(name, images, credentials).await;
         };
         let (layers, _) = mpsc::channel(1);
-        let pushed = self
-            .push_as(image.to_string(), name, credentials, layers)
-            .await?;
+        let pushed = self.push_as(image.to_string(), name, credentials, layers).await?;
         Ok(pushed.digest)
     }
 
@@ -172,10 +161,7 @@ impl Images {
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
         // Only the image for this machine has a name, so pruning removes the others.
-        if images
-            .iter()
-            .any(|id| self.store.resolve(&id.to_string()).is_err())
-        {
+        if images.iter().any(|id| self.store.resolve(&id.to_string()).is_err()) {
             return Err(ErrorKind::NotFound.error(format!(
                 "the images of {name} for other platforms were removed: build it again with --push"
             )));

@@ -29,12 +29,7 @@ impl Images {
         request: NewSignature,
         credentials: Option<&Credentials>,
     ) -> Result<(), Error> {
-        let NewSignature {
-            name,
-            signature,
-            key,
-            push,
-        } = request;
+        let NewSignature { name, signature, key, push } = request;
         let (keys, digest) = ([key], name.digest().and_then(|digest| digest.parse().ok()));
         let new = verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
             ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
@@ -103,11 +98,7 @@ fn in_registry<'a>(
     repository: &'a Reference,
     credentials: Option<&'a Credentials>,
 ) -> RegistrySignatures<'a> {
-    RegistrySignatures {
-        client: images.registry(),
-        repository,
-        credentials,
-    }
+    RegistrySignatures { client: images.registry(), repository, credentials }
 }
 
 fn failed(action: &str, error: &registry::Error) -> Error {

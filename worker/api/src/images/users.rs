@@ -21,9 +21,7 @@ pub(super) fn images_in_use(parts: &Parts) -> InUse {
     Arc::new(move || {
         let mut tasks = recorded_tasks(&records);
         tasks.extend(containers.iter().flat_map(|parts| parts.local.tasks()));
-        let claimed = containers
-            .as_ref()
-            .map(|parts| parts.executor.container_images());
+        let claimed = containers.as_ref().map(|parts| parts.executor.container_images());
         let resolve = |name: &str| images.resolve(name).ok();
         users(&tasks, claimed.unwrap_or_default(), resolve)
     })
@@ -89,24 +87,15 @@ mod tests {
             spec.container.image = "web:1".into();
             let task = Task {
                 spec: Arc::new(spec),
-                service_id: if is_local {
-                    ServiceId::MIN
-                } else {
-                    ServiceId::from_number(1)
-                },
-                status: TaskStatus {
-                    state,
-                    ..TaskStatus::default()
-                },
+                service_id: if is_local { ServiceId::MIN } else { ServiceId::from_number(1) },
+                status: TaskStatus { state, ..TaskStatus::default() },
                 ..types::testing::task(1)
             };
             let images: Vec<ImageId> = claimed.iter().copied().map(id).collect();
             let claimed = (!images.is_empty()).then_some((task.id, images));
             let expected = used.iter().map(|name| (id(name), vec![task.name()]));
             let expected: BTreeMap<_, _> = expected.collect();
-            let found = users(&[task], claimed.into_iter().collect(), |name| {
-                Some(id(name))
-            });
+            let found = users(&[task], claimed.into_iter().collect(), |name| Some(id(name)));
             assert_eq!(found, expected, "{state:?}");
         }
     }

@@ -53,11 +53,7 @@ impl Volumes {
 
     async fn note_idle_users(&self) -> Result<(), Error> {
         match &self.parts {
-            Some(parts) => parts
-                .executor
-                .note_idle_volume_users()
-                .await
-                .map_err(conflict),
+            Some(parts) => parts.executor.note_idle_volume_users().await.map_err(conflict),
             None => Ok(()),
         }
     }

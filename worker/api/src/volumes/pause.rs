@@ -59,11 +59,7 @@ pub(super) async fn export<W: Write + Send + 'static>(
 /// A copy that only lacks the latest changes. `None` if the volume is not in use, or cannot be copied. Blocks.
 fn caught_up(export: &Export) -> Option<Shadow> {
     let copy = || -> Result<_, volume::Error> {
-        let mut shadow = if export.is_in_use() {
-            export.shadow()?
-        } else {
-            None
-        };
+        let mut shadow = if export.is_in_use() { export.shadow()? } else { None };
         shadow.iter_mut().try_for_each(Shadow::catch_up)?;
         Ok(shadow)
     };
@@ -77,20 +73,11 @@ async fn without_copy<W: Write + Send + 'static>(
     archive: W,
 ) -> Result<(), Error> {
     let has_advanced = Arc::new(AtomicBool::new(false));
-    let archive = Watched {
-        archive,
-        has_advanced: Arc::clone(&has_advanced),
-    };
+    let archive = Watched { archive, has_advanced: Arc::clone(&has_advanced) };
     let own = Arc::clone(&export);
     let write = move || own.write(None, archive);
-    let written = paused(
-        &export,
-        parts,
-        STALL_MAX,
-        || has_advanced.swap(false, Relaxed),
-        write,
-    )
-    .await?;
+    let written =
+        paused(&export, parts, STALL_MAX, || has_advanced.swap(false, Relaxed), write).await?;
     written.ok_or_else(|| {
         failure(&format!(
             "the client read nothing for {} s, and there was no copy of the volume",

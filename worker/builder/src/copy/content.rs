@@ -26,9 +26,7 @@ impl Copier<'_> {
         if let Ok(existing) = existing
             && !Node::new(existing).is_ok_and(|node| node.is_directory())
         {
-            return Err(Error::Refused(format!(
-                "cannot copy to non-directory: {destination}"
-            )));
+            return Err(Error::Refused(format!("cannot copy to non-directory: {destination}")));
         }
         self.directory(destination)?;
         let mut second = Copier::new(self.target, self.owner, "", &[])?;
@@ -89,8 +87,6 @@ impl Copier<'_> {
     }
 
     fn batch(&mut self, batch: Batch) -> Result<(), Error> {
-        batch
-            .into_iter()
-            .try_for_each(|(node, path)| self.entry(&node, &path))
+        batch.into_iter().try_for_each(|(node, path)| self.entry(&node, &path))
     }
 }

@@ -58,10 +58,7 @@ pub(crate) fn unpack(
         entry.xattrs.retain(|name, _| is_kept(name));
         let path = entry.path.clone();
         let names = confined(&path).map_err(|error| {
-            Error::Refused(format!(
-                "the archive {name} has a file that {}",
-                error.reason()
-            ))
+            Error::Refused(format!("the archive {name} has a file that {}", error.reason()))
         })?;
         let Some((&last, parents)) = names.split_last() else {
             continue;
@@ -112,8 +109,6 @@ fn check_size(name: &str, bytes: u64, files: u64) -> Result<(), Error> {
 fn check_disk(file: &File, name: &str) -> Result<(), Error> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     host_check::disk::shortage(path.as_ref()).map_or(Ok(()), |what| {
-        Err(Error::Refused(format!(
-            "the node's disk is too full for the archive {name}: {what}"
-        )))
+        Err(Error::Refused(format!("the node's disk is too full for the archive {name}: {what}")))
     })
 }

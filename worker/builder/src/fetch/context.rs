@@ -33,10 +33,7 @@ pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, E
     let Some(fetched) = receive(job).await? else {
         return Ok(None);
     };
-    let (resources, path) = (
-        Arc::clone(job.resources),
-        job.request.dockerfile_path.clone(),
-    );
+    let (resources, path) = (Arc::clone(job.resources), job.request.dockerfile_path.clone());
     let needs_file = job.request.dockerfile.is_empty();
     let opened = blocking(move || open(fetched, &resources, &path, needs_file));
     let (context, dockerfile, ignore) = opened.await?;
@@ -58,12 +55,7 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
                 let fetched = Fetched::new(job.resources)?;
                 on_thread(move || fetched.unpack(FileReader::new(chunks)).map(|()| fetched)).await
             };
-            job.step(
-                number,
-                "[internal] unpack the context".to_owned(),
-                unpacking,
-            )
-            .await
+            job.step(number, "[internal] unpack the context".to_owned(), unpacking).await
         }
         ContextSource::Url(url) => {
             let mut remote = Remote::context(url).map_err(Error::Refused)?;
@@ -103,11 +95,7 @@ fn open(
     fetched.complete(resources)?;
     let all = selection::select(&root, ".", false)?;
     let identity = selection::digest(&root, &all, &Ignore::default(), &|_| None)?;
-    Ok((
-        Context::temporary(fetched.files, identity, fetched.work),
-        dockerfile,
-        text,
-    ))
+    Ok((Context::temporary(fetched.files, identity, fetched.work), dockerfile, text))
 }
 
 /// Reads a regular file. Links stay in the context.
@@ -122,18 +110,12 @@ fn read(root: &LayerMount, path: &str) -> Option<Vec<u8>> {
 
 fn remove_ignored(fetched: &Fetched, ignore: &Ignore) -> io::Result<()> {
     let mut ignored = Vec::new();
-    walk(
-        &Node::at(rustix::fs::CWD, &fetched.files)?.into(),
-        &mut |path, node| {
-            if ignore.line(&String::from_utf8_lossy(path)).is_some() {
-                ignored.push((
-                    fetched.files.join(OsStr::from_bytes(path)),
-                    node.is_directory(),
-                ));
-            }
-            Ok(true)
-        },
-    )?;
+    walk(&Node::at(rustix::fs::CWD, &fetched.files)?.into(), &mut |path, node| {
+        if ignore.line(&String::from_utf8_lossy(path)).is_some() {
+            ignored.push((fetched.files.join(OsStr::from_bytes(path)), node.is_directory()));
+        }
+        Ok(true)
+    })?;
     for (path, is_directory) in ignored.into_iter().rev() {
         if is_directory {
             // Fails if it has a file that is not ignored.

@@ -59,9 +59,7 @@ pub(super) async fn check_out(
     let (commit, time) = commit(fetched.work.path())?;
     let expected = checkout.checksum.to_lowercase();
     if !commit.starts_with(&expected) {
-        return Err(Error::Refused(format!(
-            "expected checksum to match {expected}, got {commit}"
-        )));
+        return Err(Error::Refused(format!("expected checksum to match {expected}, got {commit}")));
     }
     fetched.files = directory(fetched.work.path(), &checkout.directory)?;
     fetched.latest = Some(time);
@@ -100,9 +98,7 @@ async fn program(
         ..RunStep::default()
     };
     let mut mounts = Mounts::new(job.resources.work()?);
-    mounts
-        .of_node
-        .extend(OF_NODE.into_iter().filter(|path| Path::new(path).exists()));
+    mounts.of_node.extend(OF_NODE.into_iter().filter(|path| Path::new(path).exists()));
     let at = |target: &str| StepMount {
         target: target.to_owned(),
         id: "default".to_owned(),
@@ -113,29 +109,19 @@ async fn program(
     match remote.url.split_once("://") {
         Some((scheme @ ("http" | "https"), _)) => {
             if let Some(authorization) = authorization(job, remote).await? {
-                let key = format!(
-                    "GIT_CONFIG_KEY_0=http.{scheme}://{}/.extraHeader",
-                    remote.authority()
-                );
+                let key =
+                    format!("GIT_CONFIG_KEY_0=http.{scheme}://{}/.extraHeader", remote.authority());
                 step.env.extend(["GIT_CONFIG_COUNT=1".to_owned(), key]);
-                let mount = StepMount {
-                    env: "GIT_CONFIG_VALUE_0".to_owned(),
-                    ..StepMount::default()
-                };
+                let mount =
+                    StepMount { env: "GIT_CONFIG_VALUE_0".to_owned(), ..StepMount::default() };
                 let header = format!("Authorization: {}", *authorization);
-                mounts
-                    .secrets
-                    .push((mount, Zeroizing::new(header.into_bytes())));
+                mounts.secrets.push((mount, Zeroizing::new(header.into_bytes())));
             }
         }
         Some(_) | None => mounts.add_agent(job, &at("")).await?,
     }
     let layers = job.resources.images().layer_directories(&[])?;
-    Ok(Program {
-        step,
-        layers,
-        mounts,
-    })
+    Ok(Program { step, layers, mounts })
 }
 
 /// The authorization from the URL, or from the secrets with BuildKit's names.
@@ -165,15 +151,11 @@ fn commit(work: &Path) -> Result<(String, i64), Error> {
 /// The path of a directory of the repository. Links could lead out of it.
 fn directory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
     let mut path = work.to_owned();
-    let names = directory
-        .split('/')
-        .filter(|name| !matches!(*name, "" | "."));
+    let names = directory.split('/').filter(|name| !matches!(*name, "" | "."));
     for name in [super::FILES].into_iter().chain(names) {
         path.push(name);
         if !path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-            return Err(Error::Refused(format!(
-                "the repository has no directory {directory:?}"
-            )));
+            return Err(Error::Refused(format!("the repository has no directory {directory:?}")));
         }
     }
     Ok(path)

@@ -99,8 +99,7 @@ impl<'a> Planner<'a> {
                         }
                         (None, None) => platforms.get(name).cloned(),
                     };
-                    self.limits
-                        .add_text(value.as_ref().map_or(0, String::len), at.lines)?;
+                    self.limits.add_text(value.as_ref().map_or(0, String::len), at.lines)?;
                     scope.declare(name, value);
                 }
             }
@@ -125,10 +124,7 @@ impl<'a> Planner<'a> {
         }
         for instruction in &stage.instructions {
             self.instruction(&mut state, instruction)?;
-            let bytes = state
-                .history
-                .last()
-                .map_or(0, |entry| entry.created_by.len());
+            let bytes = state.history.last().map_or(0, |entry| entry.created_by.len());
             self.limits.add_text(bytes, instruction.lines)?;
         }
         self.limits.leave_stage();
@@ -188,12 +184,7 @@ impl<'a> Planner<'a> {
                 state.files = Source::Image(request);
             }
         }
-        if !state
-            .config
-            .env
-            .iter()
-            .any(|variable| variable.starts_with("PATH="))
-        {
+        if !state.config.env.iter().any(|variable| variable.starts_with("PATH=")) {
             state.config.env.insert(0, format!("PATH={PATH}"));
         }
         for variable in &state.config.env {
@@ -231,10 +222,7 @@ impl<'a> Planner<'a> {
         for unset in expander.unset {
             let name = unset.0;
             if !self.args.is_declared(&name) {
-                let known = self
-                    .args
-                    .names()
-                    .chain(platforms.keys().map(String::as_str));
+                let known = self.args.names().chain(platforms.keys().map(String::as_str));
                 let known = proposal(&name, known);
                 let message = format!("FROM argument '{name}' is not declared{known}");
                 self.warn(Rule::UndefinedArgInFrom, from, message);
@@ -261,11 +249,7 @@ impl<'a> Planner<'a> {
 
     fn warn<T>(&mut self, rule: Rule, at: &Located<T>, message: String) {
         if !self.file.check.skips(rule, &at.comments) {
-            self.warnings.push(Warning {
-                rule,
-                message,
-                lines: at.lines,
-            });
+            self.warnings.push(Warning { rule, message, lines: at.lines });
         }
     }
 
@@ -309,10 +293,7 @@ impl<'a> Planner<'a> {
         at: &Located<Instruction>,
         texts: &[String],
     ) -> Result<Vec<String>, Error> {
-        texts
-            .iter()
-            .map(|text| self.word(state, at, text))
-            .collect()
+        texts.iter().map(|text| self.word(state, at, text)).collect()
     }
 
     /// Adds a step to a stage, and its entry to the history.
@@ -336,10 +317,7 @@ impl<'a> Planner<'a> {
             stage: state.number,
             stage_name: name.unwrap_or_else(|| format!("stage-{}", state.number)),
         });
-        state.history.push(HistoryText {
-            created_by,
-            step: Some(number),
-        });
+        state.history.push(HistoryText { created_by, step: Some(number) });
     }
 
     /// Completes the titles of the steps with their numbers, as in `[build 2/3] RUN make`.

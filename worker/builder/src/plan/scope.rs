@@ -6,13 +6,7 @@ use crate::platform::{shown_variant, text};
 use crate::step::PlanOptions;
 
 /// Variables that programs receive without a declaration.
-const PROXIES: [&str; 5] = [
-    "http_proxy",
-    "https_proxy",
-    "ftp_proxy",
-    "no_proxy",
-    "all_proxy",
-];
+const PROXIES: [&str; 5] = ["http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy"];
 
 /// The variables of a stage at an instruction.
 #[derive(Clone, Debug, Default)]
@@ -56,10 +50,7 @@ impl Scope {
 
     /// Size of all names and values.
     pub(super) fn bytes(&self) -> usize {
-        let values = self
-            .values
-            .iter()
-            .map(|(name, value)| name.len() + value.len());
+        let values = self.values.iter().map(|(name, value)| name.len() + value.len());
         values.chain(self.declared.iter().map(String::len)).sum()
     }
 
@@ -71,18 +62,14 @@ impl Scope {
     /// The environment of a program.
     pub(super) fn env(&self) -> Vec<String> {
         let names = self.order.iter();
-        names
-            .map(|name| format!("{name}={}", self.values[name]))
-            .collect()
+        names.map(|name| format!("{name}={}", self.values[name])).collect()
     }
 
     /// Declared names with their present values, as the history shows them.
     pub(super) fn arguments(&self) -> Vec<String> {
         let value = |name: &String| self.values.get(name).map_or("", |value| shown(name, value));
         let names = self.declared.iter();
-        names
-            .map(|name| format!("{name}={}", value(name)))
-            .collect()
+        names.map(|name| format!("{name}={}", value(name))).collect()
     }
 
     /// Proxy settings of the user that the file does not declare, in both spellings.
@@ -91,9 +78,8 @@ impl Scope {
         for name in PROXIES {
             let upper = name.to_uppercase();
             let value = args.get(name).or_else(|| args.get(&upper));
-            let spellings = [name, &upper]
-                .into_iter()
-                .filter(|name| !self.values.contains_key(*name));
+            let spellings =
+                [name, &upper].into_iter().filter(|name| !self.values.contains_key(*name));
             proxies.extend(
                 value
                     .into_iter()
@@ -106,11 +92,7 @@ impl Scope {
 
 /// The value of an argument in the history, which every user of the image can read.
 pub(super) fn shown<'a>(name: &str, value: &'a str) -> &'a str {
-    if dockerfile::is_sensitive(name) && !value.is_empty() {
-        "****"
-    } else {
-        value
-    }
+    if dockerfile::is_sensitive(name) && !value.is_empty() { "****" } else { value }
 }
 
 /// The proxy settings of the user as variables.
@@ -121,10 +103,7 @@ pub(crate) fn proxies(args: &BTreeMap<String, String>) -> Vec<String> {
 /// The variables that describe the platforms. Stages must declare them.
 pub(super) fn platforms(options: &PlanOptions, stage: &str) -> BTreeMap<String, String> {
     let mut values = BTreeMap::from([("TARGETSTAGE".to_owned(), stage.to_owned())]);
-    let all = [
-        ("TARGET", &options.platform),
-        ("BUILD", &options.own_platform),
-    ];
+    let all = [("TARGET", &options.platform), ("BUILD", &options.own_platform)];
     for (prefix, platform) in all {
         let parts = [
             ("PLATFORM", text(platform)),

@@ -65,9 +65,8 @@ fn recorded_configurations_and_histories() {
         assert_eq!(config, expected["config"], "{case}");
         let history = plan.history.iter().map(|entry| entry.created_by.as_str());
         let recorded = expected["history"].as_array().into_iter().flatten();
-        let recorded: Vec<_> = recorded
-            .map(|entry| entry["created_by"].as_str().unwrap())
-            .collect();
+        let recorded: Vec<_> =
+            recorded.map(|entry| entry["created_by"].as_str().unwrap()).collect();
         assert_eq!(history.collect::<Vec<_>>(), recorded, "{case}");
         compared += 1;
     }
@@ -78,23 +77,12 @@ fn recorded_configurations_and_histories() {
 fn only_needed_stages_are_planned() {
     let text = b"FROM a AS one\nRUN 1\nFROM a AS two\nRUN 2\nFROM a\nCOPY --from=one x .\nRUN 3";
     let plan = planned(text, &options()).unwrap();
-    let titles: Vec<_> = plan
-        .steps
-        .iter()
-        .map(|step| step.title.to_string())
-        .collect();
+    let titles: Vec<_> = plan.steps.iter().map(|step| step.title.to_string()).collect();
     assert_eq!(
         titles,
-        [
-            "[one 2/2] RUN 1",
-            "[stage-2 2/3] COPY --from=one x .",
-            "[stage-2 3/3] RUN 3"
-        ]
+        ["[one 2/2] RUN 1", "[stage-2 2/3] COPY --from=one x .", "[stage-2 3/3] RUN 3"]
     );
-    let target = PlanOptions {
-        target: "TWO".to_owned(),
-        ..options()
-    };
+    let target = PlanOptions { target: "TWO".to_owned(), ..options() };
     assert_eq!(planned(text, &target).unwrap().steps.len(), 1);
 }
 
@@ -102,23 +90,11 @@ fn only_needed_stages_are_planned() {
 fn keys_spell_networks_and_mounts_as_the_last_release() {
     for (flags, expected) in [
         ("--mount=target=/a", ["", "bind", ""]),
-        (
-            "--network=default --mount=type=cache,target=/a",
-            ["", "cache", ""],
-        ),
-        (
-            "--network=none --mount=type=cache,target=/a,sharing=shared",
-            ["none", "cache", "shared"],
-        ),
-        (
-            "--network=host --mount=type=cache,target=/a,sharing=locked",
-            ["host", "cache", "locked"],
-        ),
+        ("--network=default --mount=type=cache,target=/a", ["", "cache", ""]),
+        ("--network=none --mount=type=cache,target=/a,sharing=shared", ["none", "cache", "shared"]),
+        ("--network=host --mount=type=cache,target=/a,sharing=locked", ["host", "cache", "locked"]),
     ] {
-        let options = PlanOptions {
-            allows_host_network: true,
-            ..options()
-        };
+        let options = PlanOptions { allows_host_network: true, ..options() };
         let plan = planned(format!("FROM a\nRUN {flags} b").as_bytes(), &options).unwrap();
         let key = serde_json::to_value(&plan.steps[0].operation).unwrap();
         let (run, mount) = (&key["Run"], &key["Run"]["mounts"][0]);
@@ -137,12 +113,7 @@ fn options_of_mounts_have_variables_and_a_default_target() {
     let key = serde_json::to_value(&plan.steps[1].operation).unwrap();
     let mount = &key["Run"]["mounts"][0];
     assert_eq!(
-        json!([
-            mount["kind"],
-            mount["target"],
-            mount["uid"],
-            mount["sharing"]
-        ]),
+        json!([mount["kind"], mount["target"], mount["uid"], mount["sharing"]]),
         json!(["cache", "/src", 5, "locked"])
     );
 }
@@ -156,11 +127,7 @@ fn commands_need_no_json_after_an_own_or_inherited_shell() {
         ("FROM a AS b\nSHELL [\"s\"]\nFROM a", true),
     ] {
         let text = format!("# check=error=true\n{stages}\nCMD serve");
-        assert_eq!(
-            planned(text.as_bytes(), &options()).is_err(),
-            is_warned,
-            "{stages}"
-        );
+        assert_eq!(planned(text.as_bytes(), &options()).is_err(), is_warned, "{stages}");
     }
 }
 
@@ -173,45 +140,17 @@ fn stages_can_be_for_other_systems() {
 #[test]
 fn invalid_plans_name_their_lines() {
     for (text, line, message) in [
-        (
-            "FROM a AS z\nCOPY --from=b x .\nFROM a AS b\nFROM z",
-            2,
-            "cannot copy from stage \"b\"",
-        ),
-        (
-            "FROM a\nEXPOSE 80/nope",
-            2,
-            "invalid port: \"80/nope\": invalid proto: nope",
-        ),
+        ("FROM a AS z\nCOPY --from=b x .\nFROM a AS b\nFROM z", 2, "cannot copy from stage \"b\""),
+        ("FROM a\nEXPOSE 80/nope", 2, "invalid port: \"80/nope\": invalid proto: nope"),
         ("FROM a\nSTOPSIGNAL NOPE", 2, "invalid signal: NOPE"),
         ("ARG I\nFROM $I", 2, "base name ($I) should not be blank"),
-        (
-            "FROM a\nCOPY --chmod=99 a b",
-            2,
-            "invalid chmod parameter: '99'",
-        ),
-        (
-            "FROM a\nRUN --network=host a",
-            2,
-            "network.host is not allowed",
-        ),
-        (
-            "FROM a\nRUN --security=insecure a",
-            2,
-            "security.insecure is not allowed",
-        ),
-        (
-            "FROM --platform=linus/amd64 a",
-            1,
-            "platform \"linus/amd64\" is not supported",
-        ),
+        ("FROM a\nCOPY --chmod=99 a b", 2, "invalid chmod parameter: '99'"),
+        ("FROM a\nRUN --network=host a", 2, "network.host is not allowed"),
+        ("FROM a\nRUN --security=insecure a", 2, "security.insecure is not allowed"),
+        ("FROM --platform=linus/amd64 a", 1, "platform \"linus/amd64\" is not supported"),
         ("FROM a\nRUN --mount=type=bind a", 2, "invalid mount target"),
         ("FROM a\nRUN --mount=target=/a,uid=$U a", 2, "invalid value"),
-        (
-            "FROM a\nADD ftp://example.com/a /b",
-            2,
-            "URLs with \"ftp\" are not supported",
-        ),
+        ("FROM a\nADD ftp://example.com/a /b", 2, "URLs with \"ftp\" are not supported"),
     ] {
         let error = planned(text.as_bytes(), &options()).unwrap_err();
         assert_eq!(error.lines, Some(Lines::at(line)), "{text}");

@@ -31,10 +31,7 @@ pub(crate) struct Caches {
 
 impl Caches {
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self {
-            directory,
-            locks: Mutex::default(),
-        }
+        Self { directory, locks: Mutex::default() }
     }
 
     /// IDs are no paths: they can contain `..`. Each owner and mode has its own cache, because a step could not
@@ -121,10 +118,7 @@ impl Caches {
             let seconds = path.metadata().map_or(0, |found| found.mtime());
             Timestamp::from_secs(seconds.try_into().unwrap_or_default())
         };
-        let mut paths = self
-            .list()
-            .into_iter()
-            .take_while(|path| !is_enough(used(path)));
+        let mut paths = self.list().into_iter().take_while(|path| !is_enough(used(path)));
         paths.try_for_each(|path| self.remove_unused(&path))
     }
 

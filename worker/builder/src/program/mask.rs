@@ -18,17 +18,12 @@ pub(super) struct Mask<'a> {
 
 impl<'a> Mask<'a> {
     pub(super) fn new(secrets: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let lines = secrets
-            .into_iter()
-            .flat_map(|secret| secret.split(|byte| *byte == b'\n'));
+        let lines = secrets.into_iter().flat_map(|secret| secret.split(|byte| *byte == b'\n'));
         let mut lines: Vec<&[u8]> = lines.map(<[u8]>::trim_ascii).collect();
         lines.sort_unstable_by_key(|line| std::cmp::Reverse(line.len()));
         let mut mask = Self::default();
         for line in lines.into_iter().filter(|line| line.len() >= LEN_MIN) {
-            mask.lines
-                .entry(line[..LEN_MIN].to_vec())
-                .or_default()
-                .push(line);
+            mask.lines.entry(line[..LEN_MIN].to_vec()).or_default().push(line);
         }
         mask
     }
@@ -42,9 +37,7 @@ impl<'a> Mask<'a> {
         let (mut shown, mut rest) = (Vec::new(), &all[..]);
         while let Some((&first, others)) = rest.split_first() {
             let start = &rest[..rest.len().min(LEN_MIN)];
-            let similar = self
-                .lines
-                .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+            let similar = self.lines.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
             let similar = similar.take_while(|(key, _)| key.starts_with(start));
             let mut similar = similar.flat_map(|(_, lines)| lines);
             match similar.find(|line| rest.starts_with(line) || !is_last && line.starts_with(rest))
@@ -74,9 +67,7 @@ mod tests {
         let output = b"a password1 pass second line ab passw";
         for size in 1..output.len() {
             let mut mask = Mask::new([&b"password1\n"[..], b"ab\r\nsecond line", b"password"]);
-            let parts = output
-                .chunks(size)
-                .map(|part| mask.apply(part.to_vec(), false));
+            let parts = output.chunks(size).map(|part| mask.apply(part.to_vec(), false));
             let mut shown: Vec<u8> = parts.flatten().collect();
             shown.extend(mask.apply(Vec::new(), true));
             assert_eq!(shown, b"a **** pass **** ab passw", "{size}");

@@ -77,27 +77,21 @@ impl Mounts {
         };
         for (number, (mount, layers)) in self.files.iter().enumerate() {
             if mount.is_read_only {
-                spec.volumes
-                    .push(volume(mount, VolumeData::Image(layers.clone())));
+                spec.volumes.push(volume(mount, VolumeData::Image(layers.clone())));
                 continue;
             }
             let scratch = self.scratch().join(number.to_string());
             make_work_directories(&scratch)?;
             let layers = layers.clone();
-            spec.volumes
-                .push(volume(mount, VolumeData::Overlay { layers, scratch }));
+            spec.volumes.push(volume(mount, VolumeData::Overlay { layers, scratch }));
         }
         for (mount, path) in &self.directories {
-            spec.volumes
-                .push(volume(mount, VolumeData::Directory(path.clone())));
+            spec.volumes.push(volume(mount, VolumeData::Directory(path.clone())));
         }
         for mount in &self.memory {
             spec.mounts.push(RuntimeMount {
                 target: mount.target.clone(),
-                source: MountSource::Tmpfs {
-                    size_bytes: mount.size_bytes,
-                    mode: mount.mode,
-                },
+                source: MountSource::Tmpfs { size_bytes: mount.size_bytes, mode: mount.mode },
                 readonly: false,
             });
         }
@@ -105,10 +99,7 @@ impl Mounts {
             // Not with the secrets, whose file system executes no programs.
             spec.mounts.push(bind(self.write_script(text)?, target));
         }
-        let agents = self
-            .agents
-            .iter()
-            .map(|agent| bind(agent.path.clone(), &agent.target));
+        let agents = self.agents.iter().map(|agent| bind(agent.path.clone(), &agent.target));
         let of_node = self.of_node.iter().map(|path| bind(path.into(), path));
         spec.mounts.extend(agents.chain(of_node));
         self.add_contents(runtime, &mut secrets)?;
@@ -121,33 +112,19 @@ impl Mounts {
         let mut add = |target: &str, mode, (uid, gid), data| {
             let path = files.len().to_string();
             targets.push((path.clone(), target.to_owned()));
-            files.push(ContentFile {
-                path,
-                uid,
-                gid,
-                mode,
-                data,
-            });
+            files.push(ContentFile { path, uid, gid, mode, data });
         };
         for (mount, value) in &self.secrets {
             if !mount.env.is_empty() {
                 let text = std::str::from_utf8(value).map_err(|_| {
-                    Error::Refused(format!(
-                        "secret {} is not a text: mount it as a file",
-                        mount.id
-                    ))
+                    Error::Refused(format!("secret {} is not a text: mount it as a file", mount.id))
                 })?;
                 let variable = format!("{}={text}", mount.env);
                 secrets.env.push(Zeroizing::new(variable));
             }
             if !mount.target.is_empty() {
                 let owner = (mount.uid, mount.gid);
-                add(
-                    &mount.target,
-                    mount.mode.unwrap_or(SECRET_MODE),
-                    owner,
-                    value.as_slice(),
-                );
+                add(&mount.target, mount.mode.unwrap_or(SECRET_MODE), owner, value.as_slice());
             }
         }
         if !files.is_empty() {

@@ -33,15 +33,8 @@ pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
 fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<()> {
     let stat = node.stat();
     // The kernel creates whiteouts for root of the host.
-    let inner = |id: u32| {
-        id.checked_sub(ids.first)
-            .filter(|id| *id < ids.count)
-            .unwrap_or(0)
-    };
-    let (uid, gid) = (
-        Uid::from_raw(inner(stat.st_uid)),
-        Gid::from_raw(inner(stat.st_gid)),
-    );
+    let inner = |id: u32| id.checked_sub(ids.first).filter(|id| *id < ids.count).unwrap_or(0);
+    let (uid, gid) = (Uid::from_raw(inner(stat.st_uid)), Gid::from_raw(inner(stat.st_gid)));
     let change = || chownat(node, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH);
     if node.kind() != FileType::RegularFile {
         return Ok(change()?);
@@ -54,12 +47,7 @@ fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<
     fchmod(&file, Mode::from_raw_mode(stat.st_mode))?;
     if has_capability {
         capability[3] = 2;
-        fsetxattr(
-            &file,
-            CAPABILITY,
-            &capability[..CAPABILITY_BYTES],
-            XattrFlags::empty(),
-        )?;
+        fsetxattr(&file, CAPABILITY, &capability[..CAPABILITY_BYTES], XattrFlags::empty())?;
     }
     Ok(())
 }

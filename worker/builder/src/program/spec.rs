@@ -34,18 +34,11 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
             Network::Default | Network::None => Namespace::Own,
         },
         shm_size_bytes: request.shm_bytes.unwrap_or(SHM_SIZE_BYTES),
-        rlimits: request
-            .ulimits
-            .iter()
-            .map(rlimit)
-            .collect::<Result<_, _>>()?,
+        rlimits: request.ulimits.iter().map(rlimit).collect::<Result<_, _>>()?,
         resources: request.resources.clone(),
         oom_score_adj: OOM_SCORE_ADJ,
         // The client receives the output.
-        log: LogOptions {
-            files_max: 0,
-            ..LogOptions::default()
-        },
+        log: LogOptions { files_max: 0, ..LogOptions::default() },
         ..RuntimeSpec::default()
     };
     if step.is_insecure {
@@ -73,14 +66,8 @@ pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostE
 
 /// Rejects invalid settings before the first step runs.
 pub(crate) fn check(request: &BuildRequest) -> Result<(), Error> {
-    request
-        .hosts
-        .iter()
-        .try_for_each(|text| host(text).map(drop))?;
-    request
-        .ulimits
-        .iter()
-        .try_for_each(|limit| rlimit(limit).map(drop))
+    request.hosts.iter().try_for_each(|text| host(text).map(drop))?;
+    request.ulimits.iter().try_for_each(|limit| rlimit(limit).map(drop))
 }
 
 fn remove_protection(spec: &mut RuntimeSpec) {
@@ -91,12 +78,7 @@ fn remove_protection(spec: &mut RuntimeSpec) {
     spec.writable_sys = true;
     spec.masked_paths.clear();
     spec.readonly_paths.clear();
-    let all = |kind| DeviceRule {
-        kind,
-        major: None,
-        minor: None,
-        access: Cow::Borrowed("rwm"),
-    };
+    let all = |kind| DeviceRule { kind, major: None, minor: None, access: Cow::Borrowed("rwm") };
     spec.resources.devices = [DeviceKind::Character, DeviceKind::Block].map(all).to_vec();
 }
 
@@ -104,25 +86,17 @@ fn host(text: &str) -> Result<HostAlias, Error> {
     let entry = text.split_once([':', '=']).and_then(|(name, address)| {
         let address: HostAddress = address.trim_matches(['[', ']']).parse().ok()?;
         let is_name = !name.is_empty() && name.chars().all(|char| char.is_ascii_graphic());
-        is_name.then(|| HostAlias {
-            address,
-            name: name.to_owned(),
-        })
+        is_name.then(|| HostAlias { address, name: name.to_owned() })
     });
     entry.ok_or_else(|| {
-        Error::Refused(format!(
-            "invalid host {text:?}: use NAME:IP or NAME:host-gateway"
-        ))
+        Error::Refused(format!("invalid host {text:?}: use NAME:IP or NAME:host-gateway"))
     })
 }
 
 fn rlimit(limit: &Ulimit) -> Result<Rlimit, Error> {
     let name = limit.name.to_string();
     let invalid = |problem: String| Error::Refused(format!("invalid ulimit {name:?}: {problem}"));
-    limit
-        .name
-        .value()
-        .map_err(|error| invalid(error.to_string()))?;
+    limit.name.value().map_err(|error| invalid(error.to_string()))?;
     let (soft, hard) = limit.limits().map_err(|error| invalid(error.to_string()))?;
     Ok(Rlimit { name, soft, hard })
 }

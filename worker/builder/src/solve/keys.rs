@@ -38,12 +38,7 @@ impl Solver<'_> {
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
         }
-        Ok(digest(&(
-            &step.operation,
-            digests(base),
-            contents,
-            self.inputs.epoch,
-        )))
+        Ok(digest(&(&step.operation, digests(base), contents, self.inputs.epoch)))
     }
 
     /// Digest of the files that a program sees in a mount.
@@ -55,10 +50,8 @@ impl Solver<'_> {
         if mount.kind != MountKind::Bind || is_root || is_special {
             return Ok(files.identity());
         }
-        let copy = CopyStep {
-            from: mount.from.clone().unwrap_or_default(),
-            ..CopyStep::content_of(path)
-        };
+        let copy =
+            CopyStep { from: mount.from.clone().unwrap_or_default(), ..CopyStep::content_of(path) };
         let selected = self.selection(&copy, files).await;
         selected.map_err(|error| self.explain(&copy, error))
     }

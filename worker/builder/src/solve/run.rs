@@ -66,17 +66,11 @@ impl Solver<'_> {
             return;
         };
         let shell = async {
-            let program = self
-                .program(&failed.step, &failed.files, &failed.inputs)
-                .await?;
+            let program = self.program(&failed.step, &failed.files, &failed.inputs).await?;
             program.shell(self.job, options).await
         };
         // The step shows its error, and the build has that of the program.
-        drop(
-            self.job
-                .step(self.job.internal(), "[internal] shell".to_owned(), shell)
-                .await,
-        );
+        drop(self.job.step(self.job.internal(), "[internal] shell".to_owned(), shell).await);
     }
 
     async fn program(
@@ -98,9 +92,9 @@ impl Solver<'_> {
                 {
                     self.add_copy(&mut mounts, mount, files).await?;
                 }
-                (MountKind::Bind, Some(files)) => mounts
-                    .files
-                    .push((mount.clone(), files.directories(resources)?)),
+                (MountKind::Bind, Some(files)) => {
+                    mounts.files.push((mount.clone(), files.directories(resources)?))
+                }
                 (MountKind::Cache, files) => self.add_cache(&mut mounts, mount, files).await?,
                 (MountKind::Tmpfs, _) => mounts.memory.push(mount.clone()),
                 (MountKind::Ssh, _) => mounts.add_agent(self.job, mount).await?,
@@ -115,11 +109,7 @@ impl Solver<'_> {
                 },
             }
         }
-        Ok(Program {
-            step: step.clone(),
-            layers: base.directories(resources)?,
-            mounts,
-        })
+        Ok(Program { step: step.clone(), layers: base.directories(resources)?, mounts })
     }
 
     /// Mounts a cache. A new one starts with `files`.
@@ -129,25 +119,16 @@ impl Solver<'_> {
         mount: &StepMount,
         files: Option<&Files>,
     ) -> Result<(), Error> {
-        let (resources, files, mut mount) = (
-            Arc::clone(self.job.resources),
-            files.cloned(),
-            mount.clone(),
-        );
+        let (resources, files, mut mount) =
+            (Arc::clone(self.job.resources), files.cloned(), mount.clone());
         let created = blocking(move || {
             let source = std::mem::take(&mut mount.path);
             let fill = |directory: &Path| {
                 let Some(files) = &files else { return Ok(()) };
                 let target = LayerMount::directory(directory)?;
-                copy::copy(
-                    &CopyStep::content_of(&source),
-                    &files.open(&resources)?,
-                    &target,
-                )
+                copy::copy(&CopyStep::content_of(&source), &files.open(&resources)?, &target)
             };
-            let path = resources
-                .caches
-                .create(&mount, resources.work()?.path(), &fill)?;
+            let path = resources.caches.create(&mount, resources.work()?.path(), &fill)?;
             Ok::<_, Error>((mount, path))
         });
         mounts.directories.push(created.await?);
@@ -163,26 +144,15 @@ impl Solver<'_> {
     ) -> Result<(), Error> {
         const NAME: &str = "copy";
         let (resources, files) = (Arc::clone(self.job.resources), files.clone());
-        let directory = mounts
-            .scratch()
-            .join(format!("{NAME}-{}", mounts.directories.len()));
-        let step = CopyStep {
-            destination: format!("/{NAME}"),
-            ..CopyStep::content_of(&mount.path)
-        };
+        let directory = mounts.scratch().join(format!("{NAME}-{}", mounts.directories.len()));
+        let step =
+            CopyStep { destination: format!("/{NAME}"), ..CopyStep::content_of(&mount.path) };
         let copied = blocking(move || {
             std::fs::create_dir(&directory).map_err(|e| Error::file("create", &directory, e))?;
-            copy::copy(
-                &step,
-                &files.open(&resources)?,
-                &LayerMount::directory(&directory)?,
-            )?;
+            copy::copy(&step, &files.open(&resources)?, &LayerMount::directory(&directory)?)?;
             Ok::<_, Error>(directory)
         });
-        let mount = StepMount {
-            path: NAME.to_owned(),
-            ..mount.clone()
-        };
+        let mount = StepMount { path: NAME.to_owned(), ..mount.clone() };
         mounts.directories.push((mount, copied.await?));
         Ok(())
     }

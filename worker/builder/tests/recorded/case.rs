@@ -35,11 +35,7 @@ impl Case {
     pub(crate) async fn run(&self, node: &Node) -> Vec<String> {
         let context = tempfile::tempdir().unwrap();
         let context = context.path().join(&self.name);
-        let copied = Command::new("cp")
-            .arg("-r")
-            .arg(&self.directory)
-            .arg(&context)
-            .status();
+        let copied = Command::new("cp").arg("-r").arg(&self.directory).arg(&context).status();
         assert!(copied.unwrap().success());
         for file in OWN_FILES {
             drop(std::fs::remove_file(context.join(file)));
@@ -50,11 +46,7 @@ impl Case {
         if self.directory.join("again").exists() {
             built.expect("the first build");
             self.script("again", &context);
-            let args = if self.directory.join("args2").exists() {
-                "args2"
-            } else {
-                "args"
-            };
+            let args = if self.directory.join("args2").exists() { "args2" } else { "args" };
             (client, built) = self.build(node, &context, args).await;
         }
         let mut problems = Vec::new();
@@ -64,11 +56,7 @@ impl Case {
                     problems.push(format!("{part}: the intended difference does not occur"));
                 }
             } else {
-                problems.extend(
-                    found
-                        .into_iter()
-                        .map(|problem| format!("{part}: {problem}")),
-                );
+                problems.extend(found.into_iter().map(|problem| format!("{part}: {problem}")));
             }
         };
         check("warnings", self.warnings(&client));
@@ -97,11 +85,7 @@ impl Case {
     fn script(&self, name: &str, context: &Path) {
         let script = self.directory.join(name);
         if script.exists() {
-            let ran = Command::new("sh")
-                .arg("-e")
-                .arg(script)
-                .current_dir(context)
-                .status();
+            let ran = Command::new("sh").arg("-e").arg(script).current_dir(context).status();
             assert!(ran.unwrap().success(), "{}: {name}", self.name);
         }
     }
@@ -120,10 +104,7 @@ impl Case {
         let env: BTreeMap<String, String> = self
             .lines("env")
             .iter()
-            .filter_map(|line| {
-                line.split_once('=')
-                    .map(|(k, v)| (k.to_owned(), v.to_owned()))
-            })
+            .filter_map(|line| line.split_once('=').map(|(k, v)| (k.to_owned(), v.to_owned())))
             .collect();
         let mut request = BuildRequest::default();
         let mut client = CaseClient::default();
@@ -147,9 +128,7 @@ impl Case {
                         "--build-arg" => {
                             let given = value.contains('=').then(|| rest.to_owned());
                             let given = given.or_else(|| env.get(name).cloned());
-                            request
-                                .args
-                                .extend(given.map(|given| (name.to_owned(), given)));
+                            request.args.extend(given.map(|given| (name.to_owned(), given)));
                         }
                         "--build-context" => {
                             let context = match rest.strip_prefix("docker-image://") {
@@ -157,17 +136,13 @@ impl Case {
                                 None => NamedContext::Files,
                             };
                             request.contexts.insert(name.to_owned(), context);
-                            client
-                                .contexts
-                                .insert(name.to_owned(), self.directory.join(rest));
+                            client.contexts.insert(name.to_owned(), self.directory.join(rest));
                         }
                         "--secret" => {
                             let (id, variable) = value.split_once(',').unwrap();
                             let variable = variable.trim_start_matches("env=");
                             let value = env[variable].clone().into_bytes();
-                            client
-                                .secrets
-                                .insert(id.trim_start_matches("id=").to_owned(), value);
+                            client.secrets.insert(id.trim_start_matches("id=").to_owned(), value);
                         }
                         other => panic!("{}: unknown flag {other}", self.name),
                     }
@@ -211,18 +186,13 @@ impl Case {
     }
 
     fn steps(&self, client: &CaseClient) -> Vec<String> {
-        let steps = self.expected["second"]["steps"]
-            .as_array()
-            .into_iter()
-            .flatten();
+        let steps = self.expected["second"]["steps"].as_array().into_iter().flatten();
         let found = client.steps.lock().unwrap();
         let mut problems = Vec::new();
         for step in steps {
             // A single stage has no name here.
             let name = step["name"].as_str().unwrap().replace("[stage-0 ", "[");
-            let found = found
-                .get(&name)
-                .or_else(|| found.get(&name.replacen('[', "[stage-0 ", 1)));
+            let found = found.get(&name).or_else(|| found.get(&name.replacen('[', "[stage-0 ", 1)));
             let is_cached = step["cached"] == json!(true);
             if found.is_some_and(|found| *found != is_cached) {
                 problems.push(format!("{name}: expected cached = {is_cached}"));
@@ -234,20 +204,15 @@ impl Case {
     fn files(&self, node: &Node, image: image::ImageId) -> Vec<String> {
         let parts = node.images.parts(image).unwrap();
         let has_base = self.expected["config"]["Cmd"] == json!(["sh"])
-            || parts
-                .history
-                .first()
-                .is_some_and(|entry| entry.created_by.is_empty());
+            || parts.history.first().is_some_and(|entry| entry.created_by.is_empty());
         let new = &parts.layers[if has_base { BASE_LAYERS } else { 0 }..];
         let directories = new.iter().map(|layer| {
             let mut directories = node.images.layer_directories(&[*layer]).unwrap();
             directories.remove(0)
         });
         let directories: Vec<PathBuf> = directories.collect();
-        let mut problems = files::compare(
-            &files::recorded(&self.expected["files"]),
-            &files::built(&directories),
-        );
+        let mut problems =
+            files::compare(&files::recorded(&self.expected["files"]), &files::built(&directories));
         if self.expected["layers"] != json!(new.len()) {
             problems.push(format!(
                 "expected {} layers, found {}",
@@ -266,34 +231,21 @@ impl Case {
             check.retain(|_, value| *value != json!(0));
         }
         if found != self.expected["config"] {
-            problems.push(format!(
-                "expected {}, found {found}",
-                self.expected["config"]
-            ));
+            problems.push(format!("expected {}, found {found}", self.expected["config"]));
         }
         let expected = self.expected["history"].as_array().into_iter().flatten();
         let expected: Vec<(&str, bool)> = expected
             .map(|entry| {
-                (
-                    entry["created_by"].as_str().unwrap(),
-                    entry["empty_layer"] == json!(true),
-                )
+                (entry["created_by"].as_str().unwrap(), entry["empty_layer"] == json!(true))
             })
             .collect();
-        let found = parts
-            .history
-            .iter()
-            .filter(|entry| !entry.comment.is_empty());
-        let found: Vec<_> = found
-            .map(|entry| (entry.created_by.as_str(), entry.empty_layer))
-            .collect();
+        let found = parts.history.iter().filter(|entry| !entry.comment.is_empty());
+        let found: Vec<_> =
+            found.map(|entry| (entry.created_by.as_str(), entry.empty_layer)).collect();
         if expected != found {
             problems.push(format!("expected {expected:#?}, found {found:#?}"));
         }
-        for (key, found) in [
-            ("created", parts.created.to_string()),
-            ("author", parts.author),
-        ] {
+        for (key, found) in [("created", parts.created.to_string()), ("author", parts.author)] {
             if let Some(expected) = self.expected[key].as_str()
                 && expected != found
             {
@@ -307,20 +259,16 @@ impl Case {
         let text = self.expected["error"].as_str().unwrap();
         let (_, message) = text.rsplit_once("failed to solve: ").unwrap();
         let marked = text.lines().filter(|line| line.contains("| >>>"));
-        let marked: Vec<usize> = marked
-            .filter_map(|line| line.split('|').next()?.trim().parse().ok())
-            .collect();
-        let lines = error
-            .lines()
-            .map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
+        let marked: Vec<usize> =
+            marked.filter_map(|line| line.split('|').next()?.trim().parse().ok()).collect();
+        let lines =
+            error.lines().map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
         let found = failure::chain(error);
         let message = message.replace("ROOT", "");
         if found == message && (marked.is_empty() || lines == marked) {
             Vec::new()
         } else {
-            vec![format!(
-                "expected {message:?} in {marked:?}, found {found:?} in {lines:?}"
-            )]
+            vec![format!("expected {message:?} in {marked:?}, found {found:?} in {lines:?}")]
         }
     }
 }

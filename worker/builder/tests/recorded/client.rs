@@ -25,11 +25,7 @@ pub(crate) struct CaseClient {
 impl CaseClient {
     fn files(&self, context: &str) -> Vec<ContextFile> {
         let mut files = Vec::new();
-        let ignore = if context.is_empty() {
-            self.ignore.clone()
-        } else {
-            Ignore::default()
-        };
+        let ignore = if context.is_empty() { self.ignore.clone() } else { Ignore::default() };
         if let Some(directory) = self.contexts.get(context) {
             add(directory, "", &ignore, &mut files);
         }
@@ -38,32 +34,20 @@ impl CaseClient {
 }
 
 fn add(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextFile>) {
-    let entries = std::fs::read_dir(directory)
-        .unwrap()
-        .map(|entry| entry.unwrap());
-    let mut names: Vec<_> = entries
-        .map(|entry| entry.file_name().into_string().unwrap())
-        .collect();
+    let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
+    let mut names: Vec<_> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.sort_unstable();
     for name in names {
-        let path = if parent.is_empty() {
-            name.clone()
-        } else {
-            format!("{parent}/{name}")
-        };
+        let path = if parent.is_empty() { name.clone() } else { format!("{parent}/{name}") };
         let full = directory.join(&name);
         let metadata = full.symlink_metadata().unwrap();
         let kind = if metadata.is_dir() {
             FileKind::Directory
         } else if metadata.is_symlink() {
             let target = std::fs::read_link(&full).unwrap();
-            FileKind::Symlink {
-                target: target.into_os_string().into_string().unwrap(),
-            }
+            FileKind::Symlink { target: target.into_os_string().into_string().unwrap() }
         } else {
-            FileKind::File {
-                size: metadata.len(),
-            }
+            FileKind::File { size: metadata.len() }
         };
         let (is_ignored, before) = (ignore.line(&path).is_some(), files.len());
         if !is_ignored || metadata.is_dir() {
@@ -107,11 +91,7 @@ impl Client for CaseClient {
         for file in files {
             let path = &listed[file as usize].path;
             let data = std::fs::read(directory.join(path)).unwrap().into();
-            let chunk = FileChunk {
-                file,
-                data,
-                is_last: true,
-            };
+            let chunk = FileChunk { file, data, is_last: true };
             sender.try_send(Ok(chunk)).unwrap();
         }
         Ok(receiver)

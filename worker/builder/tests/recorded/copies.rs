@@ -9,10 +9,7 @@ fn client(node: &Node, script: &str) -> CaseClient {
     let context = node.dir.path().join("context");
     std::fs::create_dir_all(&context).unwrap();
     shell(&context, script);
-    CaseClient {
-        contexts: [(String::new(), context)].into(),
-        ..CaseClient::default()
-    }
+    CaseClient { contexts: [(String::new(), context)].into(), ..CaseClient::default() }
 }
 
 /// The words that the programs of a build print.
@@ -30,10 +27,7 @@ async fn steps_only_run_again_if_their_mounted_files_change() {
         COPY . /src
         FROM busybox
         RUN --mount=source=lock,target=/a --mount=from=files,source=/src/lock,target=/b cat /a /b";
-    assert_eq!(
-        printed(&node, "echo 1 >lock; echo 1 >other", text).await,
-        "1 1"
-    );
+    assert_eq!(printed(&node, "echo 1 >lock; echo 1 >other", text).await, "1 1");
     assert_eq!(printed(&node, "echo 2 >other", text).await, "");
     assert_eq!(printed(&node, "echo 2 >lock", text).await, "2 2");
 }
@@ -65,10 +59,7 @@ async fn exclusions_have_exceptions() {
     let text = "FROM busybox
         COPY --exclude=* --exclude=!README.md --exclude=!*/kept d /d
         RUN find /d | sort";
-    assert_eq!(
-        printed(&node, script, text).await,
-        "/d /d/README.md /d/a /d/a/kept"
-    );
+    assert_eq!(printed(&node, script, text).await, "/d /d/README.md /d/a /d/a/kept");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,10 +98,7 @@ async fn large_directories_are_copied_completely_and_share_no_files() {
         COPY --chown=7:8 --chmod=750 d /d
         RUN --mount=source=d,target=/source diff -r /source /d
         RUN find /d -type f | xargs stat -c '%u:%g %a %Y %h' | uniq -c && stat -c %Y /d/a /d/b";
-    assert_eq!(
-        printed(&node, script, text).await,
-        "602 7:8 750 1000 1 1000 1000"
-    );
+    assert_eq!(printed(&node, script, text).await, "602 7:8 750 1000 1 1000 1000");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,11 +15,7 @@ type Files = BTreeMap<String, Described>;
 /// The recorded files of all layers together.
 pub(crate) fn recorded(layers: &Value) -> Files {
     let mut files = Files::new();
-    for entry in layers
-        .as_array()
-        .into_iter()
-        .flatten()
-        .flat_map(|layer| layer.as_array().unwrap())
+    for entry in layers.as_array().into_iter().flatten().flat_map(|layer| layer.as_array().unwrap())
     {
         let text = |key: &str| entry[key].as_str().map(str::to_owned);
         let path = text("path").unwrap();
@@ -63,10 +59,7 @@ fn add(directory: &Path, parent: &str, files: &mut Files) {
             ("dir", None)
         } else if kind.is_symlink() {
             let target = std::fs::read_link(entry.path()).unwrap();
-            (
-                "symlink",
-                Some(target.into_os_string().into_string().unwrap()),
-            )
+            ("symlink", Some(target.into_os_string().into_string().unwrap()))
         } else {
             let text = std::fs::read(entry.path()).unwrap();
             ("file", String::from_utf8(text).ok())

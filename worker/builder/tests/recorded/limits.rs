@@ -14,10 +14,7 @@ async fn huge_builds_are_refused() {
     let large = format!("FROM scratch\nENV A={}\n", "a".repeat(100_000));
     for (text, expected) in [
         (lines(1_000_000, &|_| "ENV a=b\n".to_owned()), "bytes"),
-        (
-            format!("FROM scratch\nENV A=a\n{}", "ENV A=$A$A\n".repeat(50)),
-            "bytes",
-        ),
+        (format!("FROM scratch\nENV A=a\n{}", "ENV A=$A$A\n".repeat(50)), "bytes"),
         (large + &"RUN a\n".repeat(9000), "more than 64 MiB of text"),
         (
             format!("FROM scratch\nARG{}", lines(5000, &|n| format!(" A{n}"))),
@@ -26,10 +23,7 @@ async fn huge_builds_are_refused() {
         (
             format!(
                 "FROM scratch AS s0\n{}",
-                lines(900, &|n| format!(
-                    "FROM scratch AS s{}\nCOPY --from=s{n} / /\n",
-                    n + 1
-                ))
+                lines(900, &|n| format!("FROM scratch AS s{}\nCOPY --from=s{n} / /\n", n + 1))
             ),
             "more than 100 stages in a chain",
         ),
@@ -38,20 +32,14 @@ async fn huge_builds_are_refused() {
             "not in the image busybox (did you mean etc/passwd?)",
         ),
     ] {
-        let error = node
-            .build(request(&text), &CaseClient::default())
-            .await
-            .unwrap_err();
+        let error = node.build(request(&text), &CaseClient::default()).await.unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
     let mut hungry: BuildRequest = request(
         "FROM busybox\nRUN [\"dd\", \"if=/dev/zero\", \"of=/dev/null\", \"bs=200M\", \"count=1\"]",
     );
     hungry.resources.memory_bytes = Some(16 << 20);
-    let error = node
-        .build(hungry, &CaseClient::default())
-        .await
-        .unwrap_err();
+    let error = node.build(hungry, &CaseClient::default()).await.unwrap_err();
     assert!(error.contains("out of memory"), "{error}");
 }
 

@@ -63,10 +63,7 @@ impl Node {
         let base = dir.path().join("base.tar");
         let script = cases().join("base.sh");
         let made = Command::new("sh").arg(script).arg(&base).status().unwrap();
-        assert!(
-            made.success(),
-            "the base image needs the package busybox-static"
-        );
+        assert!(made.success(), "the base image needs the package busybox-static");
         let mut changes = ImportChanges::default();
         changes.config.cmd = vec!["sh".to_owned()];
         let name = Some("busybox".parse().unwrap());
@@ -87,12 +84,7 @@ impl Node {
         let puller = ImagePuller::new(images.clone(), registry, None);
         let builds = dir.path().join("builds");
         let builder = Builder::open(&builds, images.clone(), puller, programs).unwrap();
-        Self {
-            dir,
-            images,
-            builder,
-            cgroup_parent,
-        }
+        Self { dir, images, builder, cgroup_parent }
     }
 }
 
@@ -128,11 +120,7 @@ async fn recorded_builds_have_the_same_result() {
     for name in &names {
         let case = Case::read(&cases().join(name));
         let found = case.run(&node).await;
-        problems.extend(
-            found
-                .into_iter()
-                .map(|problem| format!("{name}: {problem}")),
-        );
+        problems.extend(found.into_iter().map(|problem| format!("{name}: {problem}")));
     }
     assert!(
         problems.is_empty(),

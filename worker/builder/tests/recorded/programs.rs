@@ -94,22 +94,13 @@ async fn options_reach_programs_and_layers() {
         RUN --security=insecure mount -t tmpfs none /tmp";
     let options = BuildRequest {
         shm_bytes: Some(1 << 20),
-        ulimits: vec![types::container_spec::Ulimit {
-            name: "nofile".into(),
-            soft: 77,
-            hard: 77,
-        }],
+        ulimits: vec![types::container_spec::Ulimit { name: "nofile".into(), soft: 77, hard: 77 }],
         allows_insecure: true,
         squashes: true,
         ..request(text)
     };
     let image = node.build(options, &client).await.unwrap();
-    let expected = [
-        "d/files 644 0:0 77",
-        "e/f 644 0:0 1",
-        "e/g 644 0:0 2",
-        "home/shm 644 0:0 1",
-    ];
+    let expected = ["d/files 644 0:0 77", "e/f 644 0:0 1", "e/g 644 0:0 2", "home/shm 644 0:0 1"];
     assert_eq!(node.files(image), expected);
     let parts = node.images.parts(image).unwrap();
     let described = parts.history.iter().filter(|entry| !entry.empty_layer);
@@ -117,15 +108,8 @@ async fn options_reach_programs_and_layers() {
     let error = node.build(request(text), &client).await.unwrap_err();
     assert!(error.contains("--allow security.insecure"), "{error}");
 
-    assert!(
-        node.builder.usage().bytes > 0,
-        "only the cache has the merged layers"
-    );
+    assert!(node.builder.usage().bytes > 0, "only the cache has the merged layers");
     node.images.reclaim(&[], &|_| true, &|| false).unwrap();
-    assert_eq!(
-        node.images.pinned_bytes(),
-        0,
-        "a full disk removes the cache first"
-    );
+    assert_eq!(node.images.pinned_bytes(), 0, "a full disk removes the cache first");
     assert_eq!(node.files(image), expected);
 }

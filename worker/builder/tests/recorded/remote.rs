@@ -26,11 +26,7 @@ impl Server {
         let (files, mut task) = (tempfile::tempdir().unwrap(), JoinSet::new());
         let url = format!("http://{}", listener.local_addr().unwrap());
         task.spawn(serve(listener, files.path().to_owned()));
-        Self {
-            url,
-            files,
-            _task: task,
-        }
+        Self { url, files, _task: task }
     }
 }
 
@@ -40,21 +36,14 @@ async fn serve(listener: TcpListener, root: PathBuf) {
         let root = root.clone();
         connections.spawn(async move {
             let (mut stream, mut head) = (BufReader::new(stream), String::new());
-            while stream
-                .read_line(&mut head)
-                .await
-                .is_ok_and(|length| length > 2)
-            {}
+            while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
             let path = head.split([' ', '?']).nth(1).unwrap_or_default();
             let is_permitted =
                 !path.starts_with("/private") || head.contains("Basic dXNlcjpoaWRkZW4=");
             let content = std::fs::read(root.join(path.trim_start_matches('/'))).ok();
             let (status, body) = match content.filter(|_| is_permitted) {
                 _ if path == "/moved" => ("302 Found\r\nLocation: /a.txt", Vec::new()),
-                Some(body) => (
-                    "200 OK\r\nLast-Modified: Wed, 21 Oct 2015 07:28:00 GMT",
-                    body,
-                ),
+                Some(body) => ("200 OK\r\nLast-Modified: Wed, 21 Oct 2015 07:28:00 GMT", body),
                 None => ("404 Not Found", Vec::new()),
             };
             let head = format!(
@@ -68,10 +57,7 @@ async fn serve(listener: TcpListener, root: PathBuf) {
 
 /// Only this network reaches the server.
 fn with_host_network(dockerfile: &str) -> BuildRequest {
-    BuildRequest {
-        network: Network::Host,
-        ..request(dockerfile)
-    }
+    BuildRequest { network: Network::Host, ..request(dockerfile) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,42 +76,24 @@ async fn downloads_are_added_and_used_as_contexts() {
         COPY --from=named f /named"
     );
     let mut downloads = with_host_network(&text);
-    downloads.contexts.insert(
-        "named".to_owned(),
-        NamedContext::Url(format!("{url}/c.tgz")),
-    );
+    downloads.contexts.insert("named".to_owned(), NamedContext::Url(format!("{url}/c.tgz")));
     let image = node.build(downloads.clone(), &client).await.unwrap();
-    let expected = [
-        "d/moved 644 7:7 a",
-        "d/p 644 7:7 p",
-        "named 644 0:0 f",
-        "pinned 600 0:0 a",
-    ];
+    let expected = ["d/moved 644 7:7 a", "d/p 644 7:7 p", "named 644 0:0 f", "pinned 600 0:0 a"];
     assert_eq!(node.files(image), expected);
-    let shown = format!(
-        "{:?} {:?}",
-        node.images.parts(image),
-        client.steps.lock().unwrap()
-    );
+    let shown = format!("{:?} {:?}", node.images.parts(image), client.steps.lock().unwrap());
     assert!(!shown.contains("hidden"), "{shown}");
     let layer = node.images.layers(&image).unwrap().pop().unwrap();
     assert_eq!(shell(&layer, "stat -c %Y pinned"), "1445412480");
     assert_eq!(node.build(downloads.clone(), &client).await, Ok(image));
     shell(server.files.path(), "echo b >a.txt");
     let files = node.files(node.build(downloads, &client).await.unwrap());
-    assert_eq!(
-        [&files[0], &files[3]],
-        ["d/moved 644 7:7 b", "pinned 600 0:0 a"]
-    );
+    assert_eq!([&files[0], &files[3]], ["d/moved 644 7:7 b", "pinned 600 0:0 a"]);
 
     let context = BuildRequest {
         context: ContextSource::Url(format!("{url}/c.tgz")),
         ..with_host_network("")
     };
-    assert_eq!(
-        node.files(node.build(context, &client).await.unwrap()),
-        ["x/f 644 0:0 f"]
-    );
+    assert_eq!(node.files(node.build(context, &client).await.unwrap()), ["x/f 644 0:0 f"]);
 
     for (request, expected) in [
         (
@@ -133,15 +101,10 @@ async fn downloads_are_added_and_used_as_contexts() {
             "invalid response status 404",
         ),
         (
-            with_host_network(&format!(
-                "FROM scratch\nADD --checksum={digest} {url}/c.tgz /"
-            )),
+            with_host_network(&format!("FROM scratch\nADD --checksum={digest} {url}/c.tgz /")),
             "digest mismatch",
         ),
-        (
-            request(&format!("FROM scratch\nADD {url}/a.txt /")),
-            "only builds with `--network host`",
-        ),
+        (request(&format!("FROM scratch\nADD {url}/a.txt /")), "only builds with `--network host`"),
     ] {
         let error = node.build(request, &client).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
@@ -160,10 +123,7 @@ async fn repositories_are_added_and_used_as_contexts() {
         git add .; git commit -qm 1; git tag v1; echo 2 >sub/f; git commit -qam 2
         git clone -q --bare . ../private/r.git; git -C ../private/r.git update-server-info; git rev-parse v1";
     let first = shell(server.files.path(), script);
-    let url = format!(
-        "{}/private/r.git",
-        server.url.replace("//", "//user:hidden@")
-    );
+    let url = format!("{}/private/r.git", server.url.replace("//", "//user:hidden@"));
     let text = format!(
         "FROM scratch
         ADD --checksum={} {url}#v1:sub /tag
@@ -174,42 +134,22 @@ async fn repositories_are_added_and_used_as_contexts() {
     );
     let image = node.build(with_host_network(&text), &client).await.unwrap();
     let files = node.files(image);
-    for expected in [
-        "tag/f 644 0:0 1",
-        "commit/f 644 0:0 1",
-        "all/sub/f 644 0:0 2",
-        "all/.git/HEAD",
-    ] {
-        assert!(
-            files.iter().any(|file| file.starts_with(expected)),
-            "{expected}: {files:?}"
-        );
+    for expected in
+        ["tag/f 644 0:0 1", "commit/f 644 0:0 1", "all/sub/f 644 0:0 2", "all/.git/HEAD"]
+    {
+        assert!(files.iter().any(|file| file.starts_with(expected)), "{expected}: {files:?}");
     }
-    assert_eq!(
-        shell(
-            node.dir.path(),
-            "grep -rl user:hidden images builds/steps.json || true"
-        ),
-        ""
-    );
-    let context = BuildRequest {
-        context: ContextSource::Url(url.clone()),
-        ..with_host_network("")
-    };
-    assert_eq!(
-        node.files(node.build(context, &client).await.unwrap()),
-        ["x/f 644 0:0 2"]
-    );
+    assert_eq!(shell(node.dir.path(), "grep -rl user:hidden images builds/steps.json || true"), "");
+    let context =
+        BuildRequest { context: ContextSource::Url(url.clone()), ..with_host_network("") };
+    assert_eq!(node.files(node.build(context, &client).await.unwrap()), ["x/f 644 0:0 2"]);
     for (options, expected) in [
         ("#nope", "repository does not contain ref nope"),
         ("#main:out", "has no directory \"out\""),
         ("?checksum=0000000", "expected checksum to match 0000000"),
     ] {
         let text = format!("FROM scratch\nADD {url}{options} /");
-        let error = node
-            .build(with_host_network(&text), &client)
-            .await
-            .unwrap_err();
+        let error = node.build(with_host_network(&text), &client).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }

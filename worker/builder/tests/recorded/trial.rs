@@ -11,10 +11,7 @@ use crate::client::CaseClient;
 
 /// A request with a Dockerfile.
 pub(crate) fn request(dockerfile: &str) -> BuildRequest {
-    BuildRequest {
-        dockerfile: dockerfile.into(),
-        ..BuildRequest::default()
-    }
+    BuildRequest { dockerfile: dockerfile.into(), ..BuildRequest::default() }
 }
 
 impl CaseClient {
@@ -66,8 +63,5 @@ impl Node {
 pub(crate) fn shell(directory: &Path, script: &str) -> String {
     let mut command = std::process::Command::new("sh");
     command.args(["-ec", script]).current_dir(directory);
-    test_machine::run(command.env("GIT_CONFIG_GLOBAL", "/dev/null"))
-        .unwrap()
-        .trim()
-        .to_owned()
+    test_machine::run(command.env("GIT_CONFIG_GLOBAL", "/dev/null")).unwrap().trim().to_owned()
 }

@@ -89,10 +89,7 @@ impl Inner {
 
     async fn create_container(&self, new: &mut Preparation) -> Result<(), Error> {
         let (shared, id) = (Arc::clone(&self.shared), self.id);
-        let record = Record {
-            created_at: Timestamp::now(),
-            ..std::mem::take(&mut new.record)
-        };
+        let record = Record { created_at: Timestamp::now(), ..std::mem::take(&mut new.record) };
         let written = blocking(move || shared.records.put(id, &record)).await;
         written
             .map_err(|error| Error::Fatal(format!("failed to record the container: {error}")))?;

@@ -54,10 +54,9 @@ impl Facts {
         for port in self.sandbox.iter().flat_map(|sandbox| &sandbox.host_ports) {
             let all = || vec!["0.0.0.0".to_owned(), "::".to_owned()];
             let ips = port.host_ip.map_or_else(all, |ip| vec![ip.to_string()]);
-            let bindings = ips.into_iter().map(|host_ip| PortBinding {
-                host_ip,
-                host_port: port.published_port.to_string(),
-            });
+            let bindings = ips
+                .into_iter()
+                .map(|host_ip| PortBinding { host_ip, host_port: port.published_port.to_string() });
             let published = ports.entry(port_key(port)).or_default();
             published.get_or_insert_default().extend(bindings);
         }

@@ -35,21 +35,14 @@ impl Shared {
         format: LineFormat,
     ) -> BoxStream<'static, Result<Vec<u8>, Error>> {
         let shared = Arc::clone(self);
-        let options = LogOptions {
-            follow: false,
-            ..options
-        };
+        let options = LogOptions { follow: false, ..options };
         chunks(Box::new(move |chunk| {
             let log = shared.log_record(task);
             if let Some(driver) = log.unreadable {
                 format(chunk, &unreadable(&driver));
                 return Ok(Rest(None));
             }
-            fill(
-                Reading::open(container, options, log.details)?,
-                format,
-                chunk,
-            )
+            fill(Reading::open(container, options, log.details)?, format, chunk)
         }))
     }
 }
@@ -105,9 +98,7 @@ mod tests {
             chunk.push(b'a');
             Err(Error::fatal(&std::io::Error::other("damaged")))
         });
-        let found: Vec<_> = chunks(Box::new(|_| Ok(Rest(Some(failing)))))
-            .collect()
-            .await;
+        let found: Vec<_> = chunks(Box::new(|_| Ok(Rest(Some(failing))))).collect().await;
         assert!(matches!(&found[..], [Ok(chunk), Err(_)] if chunk == b"a"));
     }
 }

@@ -3,12 +3,7 @@
 use super::*;
 
 fn record(timestamp_ns: u64, stream: Stream, end: LineEnd, text: &[u8]) -> Record {
-    Record {
-        timestamp_ns,
-        stream,
-        end,
-        text: text.to_vec(),
-    }
+    Record { timestamp_ns, stream, end, text: text.to_vec() }
 }
 
 fn selected(options: LogOptions, records: &[Record]) -> Vec<(u64, LogStreamName, String)> {
@@ -46,30 +41,19 @@ fn parts_of_a_line_are_joined_per_stream() {
         line(6, Stderr, "cut"),
     ];
     assert_eq!(selected(LogOptions::default(), &records), expected);
-    let only = |stdout| LogOptions {
-        stdout,
-        stderr: !stdout,
-        ..LogOptions::default()
-    };
+    let only = |stdout| LogOptions { stdout, stderr: !stdout, ..LogOptions::default() };
     assert_eq!(selected(only(true), &records), [line(1, Stdout, "abc")]);
-    let expected = [
-        line(2, Stderr, "x"),
-        line(4, Stderr, "lost"),
-        line(6, Stderr, "cut"),
-    ];
+    let expected = [line(2, Stderr, "x"), line(4, Stderr, "lost"), line(6, Stderr, "cut")];
     assert_eq!(selected(only(false), &records), expected);
 }
 
 #[test]
 fn endless_line_is_split() {
     let piece = vec![b'x'; 16 << 10];
-    let records: Vec<Record> = (0..10)
-        .map(|at| record(at, Stream::Stdout, LineEnd::Continued, &piece))
-        .collect();
-    let lengths: Vec<usize> = selected(LogOptions::default(), &records)
-        .iter()
-        .map(|(_, _, text)| text.len())
-        .collect();
+    let records: Vec<Record> =
+        (0..10).map(|at| record(at, Stream::Stdout, LineEnd::Continued, &piece)).collect();
+    let lengths: Vec<usize> =
+        selected(LogOptions::default(), &records).iter().map(|(_, _, text)| text.len()).collect();
     assert_eq!(lengths, [LINE_BYTES_MAX, LINE_BYTES_MAX, 2 * piece.len()]);
 }
 

@@ -45,21 +45,12 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
         let interfaces = vec![interface(network, &addresses)];
         let sandbox = Sandbox::new(task.id, interfaces);
         let hosts = hosts(&task, hostname, sandbox.own_addresses(), Some(&sandbox));
-        let hosts: Vec<_> = hosts
-            .iter()
-            .map(|host| format!("{} {}", host.address, host.names[0]))
-            .collect();
-        assert_eq!(
-            hosts,
-            [format!("10.0.1.5 {own}"), format!("fd00:1::5 {own}")]
-        );
+        let hosts: Vec<_> =
+            hosts.iter().map(|host| format!("{} {}", host.address, host.names[0])).collect();
+        assert_eq!(hosts, [format!("10.0.1.5 {own}"), format!("fd00:1::5 {own}")]);
         let node = ResolvConf::parse("nameserver 10.9.9.9");
         let dns = resolver(&task, Some(&sandbox), &node, &node).unwrap();
-        let server = if is_answered {
-            "127.0.0.11"
-        } else {
-            "10.9.9.9"
-        };
+        let server = if is_answered { "127.0.0.11" } else { "10.9.9.9" };
         assert_eq!(dns.nameservers[0].to_string(), server, "{network:?}");
     }
 }
@@ -113,31 +104,18 @@ fn containers_use_nameservers_of_their_spec() {
     let resolv_conf = |task: &Task, sandbox| {
         let dns = resolver(task, sandbox, &machine, &reachable)?;
         let servers: Vec<_> = dns.nameservers.iter().map(ToString::to_string).collect();
-        Some([
-            servers.join(" "),
-            dns.search.join(" "),
-            dns.options.join(" "),
-        ])
+        Some([servers.join(" "), dns.search.join(" "), dns.options.join(" ")])
     };
     let text = |texts: [&str; 3]| Some(texts.map(str::to_owned));
-    assert_eq!(
-        resolv_conf(&task, Some(&sandbox)),
-        text(["127.0.0.11", "corp", "ndots:0"])
-    );
+    assert_eq!(resolv_conf(&task, Some(&sandbox)), text(["127.0.0.11", "corp", "ndots:0"]));
     assert_eq!(resolv_conf(&task, None), text(["10.9.9.9", "corp", ""]));
     let dns = &mut Arc::make_mut(&mut task.spec).container.dns;
     dns.options = vec!["ndots:2".to_owned()];
-    assert_eq!(
-        resolv_conf(&task, None),
-        text(["10.9.9.9", "corp", "ndots:2"])
-    );
+    assert_eq!(resolv_conf(&task, None), text(["10.9.9.9", "corp", "ndots:2"]));
     let dns = &mut Arc::make_mut(&mut task.spec).container.dns;
     dns.nameservers = vec!["10.1.1.1".parse().unwrap()];
     dns.search = vec![".".to_owned()];
-    assert_eq!(
-        resolv_conf(&task, Some(&sandbox)),
-        text(["127.0.0.11", "", "ndots:2"])
-    );
+    assert_eq!(resolv_conf(&task, Some(&sandbox)), text(["127.0.0.11", "", "ndots:2"]));
     assert_eq!(resolv_conf(&task, None), text(["10.1.1.1", "", "ndots:2"]));
 }
 
@@ -148,12 +126,7 @@ fn resolver_follows_the_networks_unless_a_program_has_replaced_it() {
     let on = |network| Sandbox::new(task.id, vec![interface(Some(network), &["10.0.1.5/24"])]);
     let (bridge, web) = (on(DEFAULT_BRIDGE), on(NetworkId::from_number(7)));
     let text = |sandbox| {
-        let dns = resolver(
-            &task,
-            Some(sandbox),
-            &host_resolv_conf(),
-            &reachable_resolv_conf(),
-        );
+        let dns = resolver(&task, Some(sandbox), &host_resolv_conf(), &reachable_resolv_conf());
         dns.unwrap().to_string()
     };
     std::fs::write(&path, text(&bridge)).unwrap();

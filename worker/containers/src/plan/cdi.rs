@@ -51,15 +51,11 @@ pub(super) fn inject(
     let names: BTreeSet<&str> = names.iter().copied().collect();
     for name in names {
         let (kind, device) = name.split_once('=').unwrap_or((name, ""));
-        let found = descriptions
-            .iter()
-            .enumerate()
-            .rev()
-            .find_map(|(index, description)| {
-                let mut devices = description.devices.iter();
-                let device = devices.find(|one| description.kind == kind && one.name == device)?;
-                Some((index, description, device))
-            });
+        let found = descriptions.iter().enumerate().rev().find_map(|(index, description)| {
+            let mut devices = description.devices.iter();
+            let device = devices.find(|one| description.kind == kind && one.name == device)?;
+            Some((index, description, device))
+        });
         let Some((index, description, device)) = found else {
             let directories = DIRECTORIES.join(" and ");
             let reason = format!("no file in {directories} describes this CDI device");
@@ -99,14 +95,9 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
 
 fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
     spec.env.extend(edits.env.iter().cloned());
-    spec.additional_groups
-        .extend(edits.groups.iter().map(ToString::to_string));
+    spec.additional_groups.extend(edits.groups.iter().map(ToString::to_string));
     for node in &edits.device_nodes {
-        let source = if node.host_path.is_empty() {
-            &node.path
-        } else {
-            &node.host_path
-        };
+        let source = if node.host_path.is_empty() { &node.path } else { &node.host_path };
         let (kind, major, minor) = match (node.kind.as_str(), node.major, node.minor) {
             ("c" | "u", Some(major), Some(minor)) => (DeviceKind::Character, major, minor),
             ("b", Some(major), Some(minor)) => (DeviceKind::Block, major, minor),
@@ -133,8 +124,7 @@ fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
     for mount in &edits.mounts {
         let has = |option: &str| mount.options.iter().any(|one| one == option);
         // Several devices of a vendor use the same libraries.
-        spec.mounts
-            .retain(|known| known.target != mount.container_path);
+        spec.mounts.retain(|known| known.target != mount.container_path);
         spec.mounts.push(RuntimeMount {
             target: mount.container_path.clone(),
             source: MountSource::Bind {
@@ -202,42 +192,24 @@ devices:
         std::fs::write(dir.path().join("README"), "no description").unwrap();
         let directories = [Path::new("/nonexistent"), dir.path()];
         let mut spec = RuntimeSpec::default();
-        let names = [
-            "example.com/gpu=1",
-            "example.com/gpu=0",
-            "example.com/nic=a",
-            "example.com/gpu=0",
-        ];
+        let names =
+            ["example.com/gpu=1", "example.com/gpu=0", "example.com/nic=a", "example.com/gpu=0"];
         inject(&mut spec, &names, &directories).unwrap();
         assert_eq!(spec.env, ["DRIVER=1", "NIC=a"]);
         assert_eq!(spec.additional_groups, ["7"]);
-        let devices = spec
-            .devices
-            .iter()
-            .map(|one| (&*one.path, one.major, one.minor, one.gid));
+        let devices = spec.devices.iter().map(|one| (&*one.path, one.major, one.minor, one.gid));
         assert_eq!(
             devices.collect::<Vec<_>>(),
             [("/dev/gpu0", 1, 3, 0), ("/dev/gpu1", 195, 1, 44)]
         );
-        let rules: Vec<_> = spec
-            .resources
-            .devices
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let rules: Vec<_> = spec.resources.devices.iter().map(ToString::to_string).collect();
         assert_eq!(rules, ["c 1:3 rw", "c 195:1 rwm"]);
         assert_eq!(spec.mounts.len(), 1);
         assert!(spec.mounts[0].readonly);
-        assert_eq!(
-            (spec.hooks.len(), &*spec.hooks[0].path),
-            (1, "/usr/bin/gpu-hook")
-        );
+        assert_eq!((spec.hooks.len(), &*spec.hooks[0].path), (1, "/usr/bin/gpu-hook"));
 
         let error = inject(&mut spec, &["example.com/gpu=2"], &directories).unwrap_err();
-        assert!(
-            error.to_string().contains("describes this CDI device"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("describes this CDI device"), "{error}");
         std::fs::write(dir.path().join("z.yaml"), "kind: [").unwrap();
         let error = inject(&mut spec, &["example.com/gpu=1"], &directories).unwrap_err();
         assert!(error.to_string().contains("z.yaml"), "{error}");

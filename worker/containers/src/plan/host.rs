@@ -40,12 +40,7 @@ pub(crate) fn resolve(
         }
     }
     // A node can announce CDI devices as generic resources. The reserved ones are available.
-    names.extend(
-        reserved
-            .iter()
-            .map(String::as_str)
-            .filter(|name| cdi::is_name(name)),
-    );
+    names.extend(reserved.iter().map(String::as_str).filter(|name| cdi::is_name(name)));
     cdi::inject(spec, &names, &cdi::DIRECTORIES.map(Path::new))?;
     for rule in &container.device_cgroup_rules {
         let rule = rule.value().map_err(|error| device_error(rule, error))?;
@@ -116,10 +111,7 @@ fn create_source(
     let root = ids.map(IdRange::root);
     create_readable(path, root).map_err(|error| Error::Mount {
         kind: MountKind::Bind,
-        reason: format!(
-            "bind source path cannot be created: {}: {error}",
-            path.display()
-        ),
+        reason: format!("bind source path cannot be created: {}: {error}", path.display()),
     })
 }
 
@@ -141,10 +133,7 @@ fn create_readable(path: &Path, owner: Option<u32>) -> std::io::Result<()> {
 }
 
 pub(super) fn device_error(name: &str, reason: impl ToString) -> Error {
-    Error::Device {
-        name: name.to_owned(),
-        reason: reason.to_string(),
-    }
+    Error::Device { name: name.to_owned(), reason: reason.to_string() }
 }
 
 /// Gives a container that is no task a device of the node, or all devices in a directory. Blocks.
@@ -159,9 +148,7 @@ fn add_device(spec: &mut RuntimeSpec, device: &Device) -> Result<(), Error> {
         "" => source,
         target => target,
     };
-    let access = device
-        .access()
-        .map_err(|error| device_error(source, error))?;
+    let access = device.access().map_err(|error| device_error(source, error))?;
     let before = spec.devices.len();
     add_devices(spec, source, target, access, 0)?;
     if spec.devices.len() == before {
@@ -220,12 +207,7 @@ pub(crate) fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
         }
     }
     spec.resources.devices = [DeviceKind::Character, DeviceKind::Block]
-        .map(|kind| DeviceRule {
-            kind,
-            major: None,
-            minor: None,
-            access: Cow::Borrowed("rwm"),
-        })
+        .map(|kind| DeviceRule { kind, major: None, minor: None, access: Cow::Borrowed("rwm") })
         .to_vec();
     Ok(())
 }
@@ -300,13 +282,8 @@ mod tests {
         }
         made.unwrap();
         add_device(&mut spec, &device(dir.path())).unwrap();
-        let [node] = &spec.devices[..] else {
-            panic!("one device: {:?}", spec.devices)
-        };
-        assert_eq!(
-            (&*node.path, node.major, node.minor),
-            ("/dev/dir/below/null", 1, 3)
-        );
+        let [node] = &spec.devices[..] else { panic!("one device: {:?}", spec.devices) };
+        assert_eq!((&*node.path, node.major, node.minor), ("/dev/dir/below/null", 1, 3));
         assert_eq!(spec.resources.devices[0].to_string(), "c 1:3 r");
         let error = add_device(&mut spec, &device(&dir.path().join("file"))).unwrap_err();
         assert!(error.to_string().contains("it is not a device"), "{error}");

@@ -29,9 +29,7 @@ pub(crate) fn log(
     of_node: &LogDriver,
 ) -> Result<LogRecord, Error> {
     let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), of_node);
-    let settings = driver
-        .parse()
-        .map_err(|error| Error::Log(error.to_string()))?;
+    let settings = driver.parse().map_err(|error| Error::Log(error.to_string()))?;
     let mut details = details(plan, image, &settings);
     let tag = settings.tag.as_deref();
     let tag = tag.map(|tag| expand_tag(tag, task, node)).transpose()?;
@@ -53,10 +51,7 @@ pub(crate) fn log(
         buffer_bytes: settings.buffer_bytes,
     };
     details.extend(tag.map(|tag| ("tag".to_owned(), tag)));
-    Ok(LogRecord {
-        unreadable: settings.files.is_none().then_some(driver.name),
-        details,
-    })
+    Ok(LogRecord { unreadable: settings.files.is_none().then_some(driver.name), details })
 }
 
 /// The selected labels and environment variables.
@@ -98,9 +93,7 @@ fn plan_receiver(
                 ("IMAGE_NAME", task.spec.container.image.to_string()),
                 ("SYSLOG_IDENTIFIER", tag),
             ];
-            let mut fields = fields
-                .map(|(name, value)| (name.to_owned(), value))
-                .to_vec();
+            let mut fields = fields.map(|(name, value)| (name.to_owned(), value)).to_vec();
             for (name, value) in details {
                 fields.extend(journald_name(name).map(|name| (name, value.clone())));
             }
@@ -109,11 +102,7 @@ fn plan_receiver(
                 format: LogFormat::Journald { fields },
             })
         }
-        log_driver::LogReceiver::Syslog {
-            address,
-            facility,
-            format,
-        } => Ok(LogReceiver {
+        log_driver::LogReceiver::Syslog { address, facility, format } => Ok(LogReceiver {
             address: match address {
                 SyslogAddress::Unix(path) => LogAddress::Unix(path.into()),
                 SyslogAddress::Udp(host, port) => LogAddress::Udp(resolve(host, *port)?),
@@ -142,11 +131,7 @@ fn plan_receiver(
 /// with an underscore.
 fn journald_name(name: &str) -> Option<String> {
     let convert = |c: char| {
-        if c.is_ascii_alphanumeric() {
-            c.to_ascii_uppercase()
-        } else {
-            '_'
-        }
+        if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' }
     };
     let name: String = name.chars().map(convert).collect();
     let name = name.trim_start_matches('_');
@@ -156,9 +141,7 @@ fn journald_name(name: &str) -> Option<String> {
 fn resolve(host: &str, port: u16) -> Result<SocketAddr, Error> {
     let found = (host, port).to_socket_addrs();
     let mut found = found.map_err(|error| of_server(host, error.to_string()))?;
-    found
-        .next()
-        .ok_or_else(|| of_server(host, "it has no address".to_owned()))
+    found.next().ok_or_else(|| of_server(host, "it has no address".to_owned()))
 }
 
 fn of_server(host: &str, reason: String) -> Error {
@@ -183,15 +166,10 @@ mod tests {
         spec.container.env = vec!["A=1".to_owned(), "B=2".to_owned()];
         spec.container.labels = [("team.name".to_owned(), "x".to_owned())].into();
         let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-        spec.log_driver = Some(LogDriver {
-            name: name.to_owned(),
-            options: options.iter().map(pair).collect(),
-        });
+        spec.log_driver =
+            Some(LogDriver { name: name.to_owned(), options: options.iter().map(pair).collect() });
         let platform = Platform::default();
-        let node = TaskNode {
-            hostname: "m1",
-            platform: &platform,
-        };
+        let node = TaskNode { hostname: "m1", platform: &platform };
         let image = ImageConfig {
             cmd: vec!["serve".to_owned()],
             labels: [("vendor".to_owned(), "v".to_owned())].into(),
@@ -199,8 +177,7 @@ mod tests {
         };
         let mut plan = plan(&task, node, &image, vec![]).map_err(|error| error.to_string())?;
         let log = log(&mut plan, &task, node, &image, &LogDriver::default());
-        log.map(|record| (plan.spec.log, record))
-            .map_err(|error| error.to_string())
+        log.map(|record| (plan.spec.log, record)).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -212,12 +189,8 @@ mod tests {
         ];
         let (log, record) = planned("local", &options).unwrap();
         assert_eq!(log, LogOptions::default());
-        let expected = [
-            ("B", "2"),
-            ("tag", "web/000000000000"),
-            ("team.name", "x"),
-            ("vendor", "v"),
-        ];
+        let expected =
+            [("B", "2"), ("tag", "web/000000000000"), ("team.name", "x"), ("vendor", "v")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(record.details, Labels::from(expected));
         assert_eq!(record.unreadable, None);
@@ -225,10 +198,7 @@ mod tests {
         let (_, record) = planned("json-file", &options).unwrap();
         assert!(record.details.keys().eq(["A", "team.name", "vendor"]));
         let error = planned("local", &[("tag", "{{.Nope}}")]).unwrap_err();
-        assert_eq!(
-            error,
-            "expanding log-opt tag failed: unknown placeholder {{.Nope}}"
-        );
+        assert_eq!(error, "expanding log-opt tag failed: unknown placeholder {{.Nope}}");
     }
 
     #[test]
@@ -268,11 +238,9 @@ mod tests {
 
     #[test]
     fn journald_fields_have_valid_names() {
-        for (name, expected) in [
-            ("team.name", Some("TEAM_NAME")),
-            ("_private", Some("PRIVATE")),
-            ("__", None),
-        ] {
+        for (name, expected) in
+            [("team.name", Some("TEAM_NAME")), ("_private", Some("PRIVATE")), ("__", None)]
+        {
             assert_eq!(journald_name(name).as_deref(), expected, "{name}");
         }
     }

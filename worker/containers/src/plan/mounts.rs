@@ -23,17 +23,12 @@ pub(super) fn plan(
     let mut mounts = Vec::with_capacity(spec.len());
     for mount in spec {
         let filled = |text: &str| {
-            expand(text, task, node).map_err(|source| Error::Template {
-                field: "mounts",
-                source,
-            })
+            expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
         };
         let (source, target) = (filled(&mount.source)?, filled(&mount.target)?);
         // Placeholders can make a path invalid.
-        let invalid = |error: PathError| Error::Mount {
-            kind: mount.kind,
-            reason: error.to_string(),
-        };
+        let invalid =
+            |error: PathError| Error::Mount { kind: mount.kind, reason: error.to_string() };
         let place: MountTarget = target.parse().map_err(invalid)?;
         let source = match mount.kind {
             MountKind::Bind => {
@@ -48,11 +43,7 @@ pub(super) fn plan(
             return Err(Error::DuplicateMount(target));
         }
         if let Some(source) = source {
-            mounts.push(RuntimeMount {
-                target,
-                source,
-                readonly: mount.read_only,
-            });
+            mounts.push(RuntimeMount { target, source, readonly: mount.read_only });
         }
     }
     Ok(mounts)
@@ -71,10 +62,7 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
             } else {
                 format!("bind source path cannot be used: {path}: {error}")
             };
-            return Err(Error::Mount {
-                kind: MountKind::Bind,
-                reason,
-            });
+            return Err(Error::Mount { kind: MountKind::Bind, reason });
         }
     }
     Ok(())
@@ -88,9 +76,8 @@ pub(crate) fn follow_node(
     spec: &[container_spec::Mount],
     state_dir: &Path,
 ) {
-    let planned = spec
-        .iter()
-        .filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs));
+    let planned =
+        spec.iter().filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs));
     for (mount, requested) in mounts.iter_mut().zip(planned) {
         if let MountSource::Bind {
             path, propagation, ..
@@ -122,11 +109,7 @@ fn bind(source: String, options: &BindOptions) -> MountSource {
 fn tmpfs(mount: &container_spec::Mount) -> MountSource {
     if mount.tmpfs_exec || !mount.tmpfs_options.is_empty() {
         // Unlike a tmpfs with default options, other file systems are executable.
-        let mode = if mount.tmpfs_mode > 0 {
-            mount.tmpfs_mode
-        } else {
-            0o1777
-        };
+        let mode = if mount.tmpfs_mode > 0 { mount.tmpfs_mode } else { 0o1777 };
         let mut options = vec![format!("mode={mode:o}")];
         options.extend(
             (mount.tmpfs_size_bytes > 0).then(|| format!("size={}", mount.tmpfs_size_bytes)),
@@ -155,34 +138,20 @@ mod tests {
         use BindRecursive::{Enabled, Readonly};
         let planned = |source: &str, propagation| RuntimeMount {
             target: "/host".to_owned(),
-            source: bind(
-                source.to_owned(),
-                &BindOptions {
-                    propagation,
-                    ..BindOptions::default()
-                },
-            ),
+            source: bind(source.to_owned(), &BindOptions { propagation, ..BindOptions::default() }),
             readonly: true,
         };
         for (source, recursive, requested, expected) in [
             ("/", Enabled, Requested::Rprivate, Requested::Rslave),
             ("/", Readonly, Requested::Rprivate, Requested::Rprivate),
             ("/var/lib", Enabled, Requested::Rprivate, Requested::Rslave),
-            (
-                "/var/lib/swarmd/volumes",
-                Enabled,
-                Requested::Rprivate,
-                Requested::Rslave,
-            ),
+            ("/var/lib/swarmd/volumes", Enabled, Requested::Rprivate, Requested::Rslave),
             ("/var/li", Enabled, Requested::Rprivate, Requested::Rprivate),
             ("/", Enabled, Requested::Rshared, Requested::Rshared),
         ] {
             let spec = [MountKind::Volume, MountKind::Bind].map(|kind| container_spec::Mount {
                 kind,
-                bind: BindOptions {
-                    recursive,
-                    ..BindOptions::default()
-                },
+                bind: BindOptions { recursive, ..BindOptions::default() },
                 ..container_spec::Mount::default()
             });
             let mut mounts = [planned(source, requested)];

@@ -26,10 +26,7 @@ fn texts(texts: &[&str]) -> Vec<String> {
 }
 
 fn image() -> ImageConfig {
-    ImageConfig {
-        cmd: texts(&["serve"]),
-        ..ImageConfig::default()
-    }
+    ImageConfig { cmd: texts(&["serve"]), ..ImageConfig::default() }
 }
 
 /// The plan of a task whose spec was modified by `change`.
@@ -37,10 +34,7 @@ fn planned(image: &ImageConfig, change: impl FnOnce(&mut TaskSpec)) -> Result<Pl
     let mut task = task();
     change(Arc::make_mut(&mut task.spec));
     let platform = Platform::new("linux", "x86_64");
-    let node = TaskNode {
-        hostname: "m1",
-        platform: &platform,
-    };
+    let node = TaskNode { hostname: "m1", platform: &platform };
     plan(&task, node, image, vec!["/layer".into()]).map_err(|error| error.to_string())
 }
 
@@ -96,43 +90,26 @@ fn environment_of_spec_overrides_image() {
         (&["AB=1"], &["A=2"], Ok(&["AB=1", "A=2"])),
         (&[], &["A=1", "A=2"], Ok(&["A=2"])),
         (&[], &["A=x=y", "B="], Ok(&["A=x=y", "B="])),
-        (
-            &[],
-            &["N={{.Service.Name}}.{{.Task.Slot}}"],
-            Ok(&["N=web.4"]),
-        ),
+        (&[], &["N={{.Service.Name}}.{{.Task.Slot}}"], Ok(&["N=web.4"])),
         // Only values of the spec contain placeholders.
         (
             &["I={{.Task.Slot}}"],
             &["{{.Task.Slot}}=1"],
             Ok(&["I={{.Task.Slot}}", "{{.Task.Slot}}=1"]),
         ),
-        (
-            &[],
-            &["A={{.Foo}}"],
-            Err("expanding env failed: unknown placeholder {{.Foo}}"),
-        ),
+        (&[], &["A={{.Foo}}"], Err("expanding env failed: unknown placeholder {{.Foo}}")),
         (
             &[],
             &["=x"],
-            Err(
-                "Env: \"=x\" is not a valid environment variable: it must be \
-                 NAME=value, or NAME to remove a variable of the image",
-            ),
+            Err("Env: \"=x\" is not a valid environment variable: it must be \
+                 NAME=value, or NAME to remove a variable of the image"),
         ),
         (&[], &["A=\0"], Err("Env: must not contain a NUL character")),
     ] {
-        let image = ImageConfig {
-            env: texts(of_image),
-            ..image()
-        };
+        let image = ImageConfig { env: texts(of_image), ..image() };
         let plan = planned(&image, |spec| spec.container.env = texts(from_spec));
         let expected = expected.map(texts).map_err(str::to_owned);
-        assert_eq!(
-            plan.map(|plan| plan.spec.env),
-            expected,
-            "{of_image:?} {from_spec:?}"
-        );
+        assert_eq!(plan.map(|plan| plan.spec.env), expected, "{of_image:?} {from_spec:?}");
     }
 }
 
@@ -146,10 +123,7 @@ fn image_provides_missing_settings() {
     };
     let plan = planned(&image, |_| {}).unwrap();
     assert_eq!(plan.spec.layers, [PathBuf::from("/layer")]);
-    assert_eq!(
-        (plan.spec.user.as_str(), plan.spec.cwd.as_str()),
-        ("www", "/srv")
-    );
+    assert_eq!((plan.spec.user.as_str(), plan.spec.cwd.as_str()), ("www", "/srv"));
     assert_eq!(plan.stop_signal, 3);
     let plan = planned(&image, |spec| {
         spec.container.user = "7:8".to_owned();
@@ -163,10 +137,7 @@ fn image_provides_missing_settings() {
         spec.container.capability_drop = ["ALL".into()].into();
     })
     .unwrap();
-    assert_eq!(
-        (plan.spec.user.as_str(), plan.spec.cwd.as_str()),
-        ("7:8", "/tmp")
-    );
+    assert_eq!((plan.spec.user.as_str(), plan.spec.cwd.as_str()), ("7:8", "/tmp"));
     assert_eq!(plan.spec.additional_groups, ["9", "adm"]);
     assert_eq!(plan.stop_signal, 10);
     assert_eq!(plan.spec.hostname, "h4");
@@ -193,29 +164,19 @@ fn defaults_apply_without_settings() {
     };
     assert_eq!(plan.spec, default);
     assert_eq!(plan.stop_signal, 15);
-    let image = ImageConfig {
-        stop_signal: "NONSENSE".to_owned(),
-        ..image()
-    };
+    let image = ImageConfig { stop_signal: "NONSENSE".to_owned(), ..image() };
     assert_eq!(planned(&image, |_| {}).unwrap().stop_signal, 15);
 }
 
 #[test]
 fn limits_are_converted_to_cgroup_resources() {
     let plan = planned(&image(), |spec| {
-        spec.resources.limits = Limits {
-            nano_cpus: 500_000_000,
-            memory_bytes: 64 << 20,
-            pids: 32,
-        };
+        spec.resources.limits = Limits { nano_cpus: 500_000_000, memory_bytes: 64 << 20, pids: 32 };
         // Reservations only affect the scheduler.
         spec.resources.reservations.memory_bytes = 128 << 20;
     });
     let expected = Resources {
-        cpu: Some(CpuQuota {
-            quota_us: 50_000,
-            period_us: 100_000,
-        }),
+        cpu: Some(CpuQuota { quota_us: 50_000, period_us: 100_000 }),
         memory_bytes: Some(64 << 20),
         pids_max: Some(32),
         ..Resources::default()
@@ -230,10 +191,7 @@ fn network_mode_is_none_or_host() {
         (&["none"], Ok(Namespace::Own)),
         (&["host"], Ok(Namespace::Host)),
         (&["host", "host"], Ok(Namespace::Host)),
-        (
-            &["none", "host"],
-            Err("network \"host\" cannot be combined with other networks"),
-        ),
+        (&["none", "host"], Err("network \"host\" cannot be combined with other networks")),
         (&["back"], Err("network back not found")),
     ] {
         let plan = planned(&image(), |spec| {
@@ -286,18 +244,12 @@ fn mounts_are_planned_in_order() {
         },
         RuntimeMount {
             target: "/run/web".to_owned(),
-            source: MountSource::Tmpfs {
-                size_bytes: Some(4096),
-                mode: Some(0o700),
-            },
+            source: MountSource::Tmpfs { size_bytes: Some(4096), mode: Some(0o700) },
             readonly: true,
         },
         RuntimeMount {
             target: "/tmp".to_owned(),
-            source: MountSource::Tmpfs {
-                size_bytes: None,
-                mode: None,
-            },
+            source: MountSource::Tmpfs { size_bytes: None, mode: None },
             readonly: false,
         },
     ];
@@ -386,13 +338,9 @@ fn bind_sources_must_exist() {
 #[test]
 fn labels_identify_service_and_task() {
     let plan = planned(&image(), |spec| {
-        let labels = [
-            ("tier", "back"),
-            ("com.docker.swarm.service.name", "forged"),
-        ];
-        spec.container.labels = labels
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into();
+        let labels = [("tier", "back"), ("com.docker.swarm.service.name", "forged")];
+        spec.container.labels =
+            labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     });
     let labels = plan.unwrap().labels;
     let task = TaskId::from_number(1);
@@ -401,14 +349,8 @@ fn labels_identify_service_and_task() {
         ("com.docker.swarm.task", String::new()),
         ("com.docker.swarm.task.id", task.to_string()),
         ("com.docker.swarm.task.name", format!("web.4.{task}")),
-        (
-            "com.docker.swarm.node.id",
-            NodeId::from_number(3).to_string(),
-        ),
-        (
-            "com.docker.swarm.service.id",
-            ServiceId::from_number(2).to_string(),
-        ),
+        ("com.docker.swarm.node.id", NodeId::from_number(3).to_string()),
+        ("com.docker.swarm.service.id", ServiceId::from_number(2).to_string()),
         ("com.docker.swarm.service.name", "web".to_owned()),
     ] {
         assert_eq!(labels.get(name), Some(&value), "{name}");
@@ -417,10 +359,7 @@ fn labels_identify_service_and_task() {
 
 #[test]
 fn volumes_of_spec_replace_those_of_image() {
-    let image = ImageConfig {
-        volumes: texts(&["/data/", "cache", "/tmp"]),
-        ..image()
-    };
+    let image = ImageConfig { volumes: texts(&["/data/", "cache", "/tmp"]), ..image() };
     let plan = planned(&image, |spec| {
         spec.container.mounts = vec![
             mount(MountKind::Volume, "db-{{.Task.Slot}}", "/data"),
@@ -435,10 +374,7 @@ fn volumes_of_spec_replace_those_of_image() {
     let expected = [request("/data", "db-4"), request("/cache", "")];
     assert_eq!(plan.unwrap().volumes, expected);
     for volume in ["/..", "/", ""] {
-        let image = ImageConfig {
-            volumes: texts(&[volume]),
-            ..self::image()
-        };
+        let image = ImageConfig { volumes: texts(&[volume]), ..self::image() };
         let error = planned(&image, |_| {}).unwrap_err();
         assert!(error.contains("cannot be the root"), "{error}");
     }

@@ -30,10 +30,7 @@ pub(super) fn plan(
     declared: &[String],
 ) -> Result<Vec<VolumeRequest>, Error> {
     let filled = |text: &str| {
-        expand(text, task, node).map_err(|source| Error::Template {
-            field: "mounts",
-            source,
-        })
+        expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
     };
     let mounts = &task.spec.container.mounts;
     let mut volumes = vec![];
@@ -50,10 +47,7 @@ pub(super) fn plan(
             });
         }
     }
-    let invalid = |reason| Error::Mount {
-        kind: MountKind::Volume,
-        reason,
-    };
+    let invalid = |reason| Error::Mount { kind: MountKind::Volume, reason };
     if declared.len() > DECLARED_MAX {
         let count = declared.len();
         let reason = format!("the image declares {count} volumes, the limit is {DECLARED_MAX}");
@@ -64,9 +58,7 @@ pub(super) fn plan(
         let place = clean_path(target);
         if place == "/" {
             let problem = "cannot be the root directory";
-            return Err(invalid(format!(
-                "the volume {target:?} of the image {problem}"
-            )));
+            return Err(invalid(format!("the volume {target:?} of the image {problem}")));
         }
         if targets.insert(place.clone()) {
             volumes.push(VolumeRequest {

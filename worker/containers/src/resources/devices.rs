@@ -18,9 +18,7 @@ impl Resource for Devices {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));
         let requested = &task.spec.resources.reservations.generic;
-        let reserved = shared
-            .records
-            .reserve(task.id, &shared.resources, requested);
+        let reserved = shared.records.reserve(task.id, &shared.resources, requested);
         // A task that is about to exit may still use them.
         let reserved = reserved.map_err(Error::Temporary)?;
         let variables = environment(requested, &reserved);

@@ -71,9 +71,7 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
 fn names(task: &Task) -> Vec<String> {
     let container = &task.spec.container;
     let mounted = plan::images(&container.mounts).map(|mount| mount.image);
-    std::iter::once(container.image.to_string())
-        .chain(mounted)
-        .collect()
+    std::iter::once(container.image.to_string()).chain(mounted).collect()
 }
 
 /// Prevents the removal of the images, and plans the container from its own one. Blocks.
@@ -106,11 +104,7 @@ fn claim(
     let layers = images.layers(&image).map_err(no_image)?;
     let config = images.config(&image).map_err(no_image)?;
     let mut plan = plan::plan(task, shared.node(), &config, layers)?;
-    plan::follow_node(
-        &mut plan.spec.mounts,
-        &task.spec.container.mounts,
-        &shared.state_dir,
-    );
+    plan::follow_node(&mut plan.spec.mounts, &task.spec.container.mounts, &shared.state_dir);
     plan.spec.volumes = volumes(images, &mounts).map_err(no_image)?;
     if let Some(local) = local {
         local.apply(&mut plan.spec, task)?;

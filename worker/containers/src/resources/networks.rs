@@ -78,12 +78,7 @@ impl Resource for Networks {
         };
         let attached = networks.attach(sandbox, container.pid(), &new.task.spec.container.dns);
         Span::child("attach networks").run(attached).await?;
-        report(
-            &new.shared,
-            sandbox.task,
-            &networks_of(Some(sandbox)),
-            "connect",
-        );
+        report(&new.shared, sandbox.task, &networks_of(Some(sandbox)), "connect");
         Ok(())
     }
 
@@ -98,9 +93,7 @@ impl Resource for Networks {
 
 fn networks_of(sandbox: Option<&Sandbox>) -> BTreeSet<NetworkId> {
     let interfaces = sandbox.into_iter().flat_map(|sandbox| &sandbox.interfaces);
-    interfaces
-        .filter_map(|interface| interface.network)
-        .collect()
+    interfaces.filter_map(|interface| interface.network).collect()
 }
 
 /// Reports that a container was connected to networks, or disconnected.

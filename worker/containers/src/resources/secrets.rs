@@ -38,25 +38,11 @@ enum Error {
     #[error(transparent)]
     Content(#[from] ContentError),
     #[error("expanding {kind} {name:?} failed: {source}")]
-    Template {
-        kind: &'static str,
-        name: String,
-        source: FillError,
-    },
+    Template { kind: &'static str, name: String, source: FillError },
     #[error("cannot use {kind} {name:?} as variable {variable}: {reason}")]
-    Variable {
-        kind: &'static str,
-        name: String,
-        variable: String,
-        reason: &'static str,
-    },
+    Variable { kind: &'static str, name: String, variable: String, reason: &'static str },
     #[error("{kind} {name:?}: {part} {value:?} is not a valid number")]
-    Owner {
-        kind: &'static str,
-        name: String,
-        part: &'static str,
-        value: String,
-    },
+    Owner { kind: &'static str, name: String, part: &'static str, value: String },
     #[error("failed to store secrets and configs in memory: {0}")]
     Mount(runtime::RuntimeError),
 }
@@ -154,11 +140,8 @@ fn expanded(
     if !opened.is_template {
         return Ok(opened.data);
     }
-    let failed = |source| Error::Template {
-        kind: used.id.kind(),
-        name: used.name.to_owned(),
-        source,
-    };
+    let failed =
+        |source| Error::Template { kind: used.id.kind(), name: used.name.to_owned(), source };
     let text = std::str::from_utf8(&opened.data).map_err(|_| failed(FillError::NoText))?;
     let found = |kind: &str, target: &str| -> Result<Zeroizing<String>, FillError> {
         let mut uses = task.spec.container.contents();
@@ -248,10 +231,7 @@ mod tests {
     use super::*;
 
     fn node(platform: &Platform) -> TaskNode<'_> {
-        TaskNode {
-            hostname: "m1",
-            platform,
-        }
+        TaskNode { hostname: "m1", platform }
     }
 
     #[test]
@@ -276,10 +256,7 @@ mod tests {
             assert_eq!(expand(text).unwrap(), expected, "{text}");
         }
         for (text, expected) in [
-            (
-                "hunter2 {{",
-                "template: \"{{\" is not closed by \"}}\" (at character 9)",
-            ),
+            ("hunter2 {{", "template: \"{{\" is not closed by \"}}\" (at character 9)"),
             ("{{secret \"x\"}}", "no x"),
             ("{{env \"X\"}}", "the task has no variable \"X\""),
             ("{{upper \"x\"}}", "unknown placeholder {{upper}}"),

@@ -40,22 +40,12 @@ fn config(number: u128, target: ReferenceTarget) -> ConfigReference {
 
 /// Sends a secret, a config, and a template that reads both, as managers would.
 fn sent(contents: &Contents) {
-    let key = |id| ContentKey {
-        id,
-        version: 1,
-        task: None,
-    };
+    let key = |id| ContentKey { id, version: 1, task: None };
     let id = key(ContentId::Secret(SecretId::from_number(1)));
     let plain = Plain::new(b"hunter2".to_vec());
     let sealed = contents.seal_key().seal(&id.context(), plain).unwrap();
     let data = Data::Sealed(SecretBytes::new(sealed));
-    contents.put(
-        id,
-        Content {
-            data,
-            is_template: false,
-        },
-    );
+    contents.put(id, Content { data, is_template: false });
     let template = "{{.Service.Name}}:{{secret \"db\"}}:{{config \"plain\"}}";
     for (number, text, is_template) in [(1, "port=80", false), (2, template, true)] {
         let id = key(ContentId::Config(ConfigId::from_number(number)));

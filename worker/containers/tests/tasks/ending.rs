@@ -15,10 +15,7 @@ async fn ready(machine: &Machine, task: &mut Task) -> std::sync::Arc<dyn Control
     let controller = machine.controller(task);
     drive(&*controller, task, TaskState::Running).await;
     let log = machine.container_dir(task).join("log/0000000001");
-    until("output", async || {
-        std::fs::metadata(&log).is_ok_and(|file| file.len() > 8)
-    })
-    .await;
+    until("output", async || std::fs::metadata(&log).is_ok_and(|file| file.len() > 8)).await;
     assert_eq!(lines(&*controller, LogOptions::default()).await.len(), 1);
     task.desired_state = TaskState::Shutdown;
     controller
@@ -44,14 +41,8 @@ async fn stop_signal_is_sent_first() {
         let controller = ready(&machine, task).await;
         let start = Instant::now();
         drive(&*controller, task, TaskState::Shutdown).await;
-        assert!(
-            start.elapsed() < Duration::from_secs(9),
-            "the grace period expired"
-        );
-        assert_eq!(
-            (task.status.state, task.status.err.as_str()),
-            (TaskState::Shutdown, "")
-        );
+        assert!(start.elapsed() < Duration::from_secs(9), "the grace period expired");
+        assert_eq!((task.status.state, task.status.err.as_str()), (TaskState::Shutdown, ""));
         let status = task.status.container_status.as_ref().unwrap();
         assert_eq!((status.exit_code, status.pid), (Some(code), 0));
     }
@@ -70,10 +61,7 @@ async fn unresponsive_container_is_killed_after_grace_period() {
     let start = Instant::now();
     drive(&*controller, &mut task, TaskState::Shutdown).await;
     let took = start.elapsed();
-    assert!(
-        grace <= took && took < grace + Duration::from_secs(5),
-        "{took:?}"
-    );
+    assert!(grace <= took && took < grace + Duration::from_secs(5), "{took:?}");
     assert_eq!(task.status.container_status.unwrap().exit_code, Some(137));
 }
 

@@ -14,10 +14,7 @@ use crate::machine::{Machine, drive, output, sh, with};
 fn checked(number: u128, script: &str) -> Task {
     with(sh(number, script), |spec| {
         spec.container.healthcheck = Some(Healthcheck {
-            test: vec![
-                "CMD-SHELL".into(),
-                "test -e /ok || { echo none there; exit 1; }".into(),
-            ],
+            test: vec!["CMD-SHELL".into(), "test -e /ok || { echo none there; exit 1; }".into()],
             interval: Duration::from_millis(50),
             retries: 3,
             ..Healthcheck::default()
@@ -71,10 +68,7 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
         kind: MountKind::Volume,
         source: "data".to_owned(),
         target: "/data".into(),
-        volume: VolumeOptions {
-            no_copy: true,
-            ..VolumeOptions::default()
-        },
+        volume: VolumeOptions { no_copy: true, ..VolumeOptions::default() },
         ..Mount::default()
     };
     let check = "test -e /data/ready || { echo no database; exit 1; }";
@@ -88,9 +82,8 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
             spec.container.mounts.push(data());
         })
     });
-    let mut applications: Vec<_> = applications
-        .map(|task| (machine.controller(&task), task))
-        .collect();
+    let mut applications: Vec<_> =
+        applications.map(|task| (machine.controller(&task), task)).collect();
     let mut problem = applications[0].0.problem();
     let starting = { applications.iter_mut() }
         .map(async |(controller, task)| drive(&**controller, task, TaskState::Running).await);
@@ -120,16 +113,9 @@ async fn task_that_never_becomes_healthy_fails() {
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
     assert_eq!(task.status.state, TaskState::Failed);
-    assert_eq!(
-        task.status.err,
-        "unhealthy container: exit code 1: none there"
-    );
+    assert_eq!(task.status.err, "unhealthy container: exit code 1: none there");
     let container = controller.status().unwrap();
-    assert_eq!(
-        (container.pid, container.exit_code),
-        (0, Some(0)),
-        "it received the stop signal"
-    );
+    assert_eq!((container.pid, container.exit_code), (0, Some(0)), "it received the stop signal");
     with_timeout(controller.remove()).await.unwrap();
 }
 
@@ -145,10 +131,6 @@ async fn unhealthy_task_fails() {
     assert_eq!(task.status.state, TaskState::Running, "{:?}", task.status);
     drive(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Failed);
-    assert!(
-        task.status.err.starts_with("unhealthy container"),
-        "{:?}",
-        task.status
-    );
+    assert!(task.status.err.starts_with("unhealthy container"), "{:?}", task.status);
     with_timeout(controller.remove()).await.unwrap();
 }

@@ -16,10 +16,7 @@ async fn environment_user_and_directory_match_the_spec() {
         return;
     };
     let task = with(
-        sh(
-            1,
-            "echo $FROM_IMAGE $GREETING $NAME; hostname; id -u; id -G; pwd; echo $PATH",
-        ),
+        sh(1, "echo $FROM_IMAGE $GREETING $NAME; hostname; id -u; id -G; pwd; echo $PATH"),
         |spec| {
             let container = &mut spec.container;
             container.env = vec![
@@ -54,15 +51,9 @@ async fn program_finds_its_container() {
     };
     let script = "grep /etc/hostname /proc/self/mountinfo; [ -f /.dockerenv -a -L /etc/mtab ] && echo marked";
     let task = sh(1, script);
-    let path = format!(
-        "/containers/{}/hostname",
-        swarm_containers::container_id(task.id)
-    );
+    let path = format!("/containers/{}/hostname", swarm_containers::container_id(task.id));
     let found = output(&machine, task).await;
-    assert!(
-        found.contains(&path) && found.ends_with("marked"),
-        "{found}"
-    );
+    assert!(found.contains(&path) && found.ends_with("marked"), "{found}");
 }
 
 #[tokio::test]
@@ -132,16 +123,9 @@ async fn capabilities_privileges_and_ulimits_match_the_spec() {
         spec.container.capability_drop = ["ALL".into()].into();
         spec.container.capability_add = ["CAP_CHOWN".into()].into();
         spec.container.privileges.no_new_privileges = true;
-        spec.container.ulimits = vec![Ulimit {
-            name: "nofile".into(),
-            soft: 64,
-            hard: 128,
-        }];
+        spec.container.ulimits = vec![Ulimit { name: "nofile".into(), soft: 64, hard: 128 }];
     });
-    assert_eq!(
-        output(&machine, task).await,
-        "CapEff:\t0000000000000001\nNoNewPrivs:\t1\n64\n128"
-    );
+    assert_eq!(output(&machine, task).await, "CapEff:\t0000000000000001\nNoNewPrivs:\t1\n64\n128");
 }
 
 #[tokio::test]
@@ -171,10 +155,7 @@ async fn runtime_options_match_the_spec() {
     });
     let expected = "2 0 0 2147483647 99 77 terminal 1:3 256:4096 Seccomp: 0 2";
     let seen = output(&machine, task).await;
-    assert_eq!(
-        seen.split_whitespace().collect::<Vec<_>>().join(" "),
-        expected
-    );
+    assert_eq!(seen.split_whitespace().collect::<Vec<_>>().join(" "), expected);
 }
 
 #[tokio::test]
@@ -189,10 +170,7 @@ async fn mount_options_match_the_spec() {
             Mount {
                 source: source.to_str().unwrap().to_owned(),
                 target: "/data".into(),
-                bind: BindOptions {
-                    create_mountpoint: true,
-                    ..BindOptions::default()
-                },
+                bind: BindOptions { create_mountpoint: true, ..BindOptions::default() },
                 ..Mount::default()
             },
             Mount {
@@ -241,10 +219,8 @@ async fn described_and_permitted_devices_are_available() {
         case $(readlink /proc/self/fd/0) in pipe*) echo open;; esac; cd /sys/fs/cgroup
         cat blkio/blkio.throttle.read_bps_device io.max 2> /dev/null | grep -c '^7:0 .*1048576'";
     let task = with(sh(1, script), |spec| {
-        spec.container.devices = vec![Device {
-            path_on_host: format!("{kind}=a"),
-            ..Device::default()
-        }];
+        spec.container.devices =
+            vec![Device { path_on_host: format!("{kind}=a"), ..Device::default() }];
         spec.container.device_cgroup_rules = vec!["b 7:* rm".into()];
         spec.container.open_stdin = true;
         spec.resources.block_io.limits = vec![BlockIoLimit {
@@ -263,19 +239,13 @@ async fn invalid_devices_are_rejected() {
         return;
     };
     for (number, path, words) in [
-        (
-            1,
-            "/dev/nonexistent",
-            "device /dev/nonexistent: No such file",
-        ),
+        (1, "/dev/nonexistent", "device /dev/nonexistent: No such file"),
         (2, "/bin/busybox", "device /bin/busybox: it is not a device"),
         (3, "example.com/gpu=0", "describes this CDI device"),
     ] {
         let task = with(sh(number, "true"), |spec| {
-            spec.container.devices = vec![Device {
-                path_on_host: path.to_owned(),
-                ..Device::default()
-            }];
+            spec.container.devices =
+                vec![Device { path_on_host: path.to_owned(), ..Device::default() }];
         });
         let (status, _) = run(&machine, task).await;
         assert_eq!(status.state, TaskState::Rejected, "{status:?}");
@@ -295,10 +265,7 @@ async fn memory_is_limited() {
     assert_eq!(status.state, TaskState::Failed);
     assert_eq!(status.err, "task: non-zero exit (137): out of memory");
     let container = status.container_status.unwrap();
-    assert_eq!(
-        (container.exit_code, container.oom_killed),
-        (Some(137), true)
-    );
+    assert_eq!((container.exit_code, container.oom_killed), (Some(137), true));
 }
 
 #[tokio::test]

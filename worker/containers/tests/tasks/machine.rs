@@ -101,9 +101,8 @@ impl Machine {
         changes.config.env = vec!["FROM_IMAGE=1".to_owned()];
         changes.config.cmd = vec!["true".to_owned()];
         let name = Some("busybox".parse().unwrap());
-        let image = images
-            .import(&*busybox::archive(&[]).unwrap(), name, changes, &mut |_| {})
-            .unwrap();
+        let image =
+            images.import(&*busybox::archive(&[]).unwrap(), name, changes, &mut |_| {}).unwrap();
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let start = Start {
             state_dir: dir.path().join("worker"),
@@ -113,13 +112,7 @@ impl Machine {
             volumes: open_volumes(dir.path()),
         };
         let daemon = Some(start.clone().open());
-        Some(Self {
-            dir,
-            image,
-            start,
-            daemon,
-            network: None,
-        })
+        Some(Self { dir, image, start, daemon, network: None })
     }
 
     pub(crate) fn volumes(&self) -> &VolumeStore {
@@ -220,10 +213,7 @@ impl Machine {
                     _ => "{\"Err\":\"\"}".to_owned(),
                 };
                 let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
-                stream
-                    .get_mut()
-                    .write_all((head + &body).as_bytes())
-                    .unwrap();
+                stream.get_mut().write_all((head + &body).as_bytes()).unwrap();
             }
         });
         requests
@@ -235,16 +225,12 @@ impl Drop for Machine {
         let executor = self.executor().clone();
         // A drop can happen in an async test, but removal blocks.
         let cleared = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(executor.retain(&BTreeSet::new()))
         });
         let cleared = cleared.join();
         if !std::thread::panicking() {
-            cleared
-                .expect("no panic")
-                .expect("all resources are removed");
+            cleared.expect("no panic").expect("all resources are removed");
             assert!(self.containers().is_empty() && self.files("records").is_empty());
             let cgroups = leftovers::cgroups(&self.start.cgroup_parent);
             assert_eq!(cgroups, Vec::<PathBuf>::new(), "cgroups are left");
@@ -255,10 +241,7 @@ impl Drop for Machine {
 
 /// Opens the volumes. Sockets of plugins are in `plugins`.
 fn open_volumes(dir: &Path) -> VolumeStore {
-    let plugins = PluginOptions {
-        dir: dir.join("plugins"),
-        ..PluginOptions::default()
-    };
+    let plugins = PluginOptions { dir: dir.join("plugins"), ..PluginOptions::default() };
     VolumeStore::open(&dir.join("state/volumes"), plugins).unwrap()
 }
 
@@ -268,19 +251,14 @@ pub(crate) fn sh(number: u128, script: &str) -> Task {
     spec.container.image = "busybox".into();
     spec.container.command = ["sh", "-c", script].map(str::to_owned).to_vec();
     // The default bridge would be created on this machine.
-    spec.networks = vec![NetworkAttachmentSpec {
-        target: "none".into(),
-        ..NetworkAttachmentSpec::default()
-    }];
+    spec.networks =
+        vec![NetworkAttachmentSpec { target: "none".into(), ..NetworkAttachmentSpec::default() }];
     Task {
         service_id: ServiceId::from_number(2),
         slot: 4,
         node_id: Some(NodeId::from_number(3)),
         spec: Arc::new(spec),
-        status: TaskStatus {
-            state: TaskState::Assigned,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         ..types::testing::task(number)
     }
 }
@@ -296,11 +274,7 @@ pub(crate) async fn drive(controller: &dyn Controller, task: &mut Task, state: T
     while task.status.state < state && !task.status.state.is_terminal() {
         match with_timeout(step(task, controller)).await {
             Outcome::Rest => panic!("the task remains in state {}", task.status.state),
-            Outcome::Moved {
-                state,
-                message,
-                err,
-            } => {
+            Outcome::Moved { state, message, err } => {
                 task.status = TaskStatus {
                     state,
                     message: message.to_owned(),

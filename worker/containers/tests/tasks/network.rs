@@ -25,15 +25,8 @@ fn web() -> Network {
     Network {
         id: NetworkId::from_number(1),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            name: "web".to_owned(),
-            ipv6: true,
-            ..NetworkSpec::default()
-        },
-        subnets: vec![
-            subnet("10.0.1.0/24", "10.0.1.1"),
-            subnet("fd00:1::/64", "fd00:1::1"),
-        ],
+        spec: NetworkSpec { name: "web".to_owned(), ipv6: true, ..NetworkSpec::default() },
+        subnets: vec![subnet("10.0.1.0/24", "10.0.1.1"), subnet("fd00:1::/64", "fd00:1::1")],
     }
 }
 
@@ -46,12 +39,8 @@ fn machine() -> Option<Machine> {
 }
 
 fn update_networks(machine: &Machine) {
-    let settings = NetworkSettings {
-        index: 1,
-        data_path_port: 4789,
-        proxy: None,
-        gossip_keys: vec![],
-    };
+    let settings =
+        NetworkSettings { index: 1, data_path_port: 4789, proxy: None, gossip_keys: vec![] };
     let reach = EndpointTable {
         settings: Some(settings),
         networks: [(web().id, Arc::new(web()))].into(),
@@ -68,10 +57,7 @@ fn update_networks(machine: &Machine) {
 fn on_web(task: Task, addresses: &[&str]) -> Task {
     let mut task = with(task, |spec| {
         let target = NetworkTarget::Id(web().id);
-        spec.networks = vec![NetworkAttachmentSpec {
-            target,
-            ..Default::default()
-        }];
+        spec.networks = vec![NetworkAttachmentSpec { target, ..Default::default() }];
     });
     task.attachments = vec![NetworkAttachment {
         network: web().id,
@@ -86,10 +72,7 @@ fn links(machine: &Machine) -> Vec<String> {
     let output = machine.in_network(|| Command::new("ip").args(["-o", "link"]).output());
     let text = String::from_utf8(output.unwrap().stdout).unwrap();
     let names = text.lines().filter_map(|line| line.split(": ").nth(1));
-    names
-        .filter(|name| name.starts_with("sw-"))
-        .map(str::to_owned)
-        .collect()
+    names.filter(|name| name.starts_with("sw-")).map(str::to_owned).collect()
 }
 
 #[tokio::test]
@@ -103,18 +86,11 @@ async fn restarted_daemon_keeps_networks_until_update() {
     let added = machine.in_network(move || Command::new("ip").args(add).status());
     assert!(added.unwrap().success());
     let (executor, networks) = (machine.executor(), machine.networks());
-    networks.set_node_addresses(
-        NodeId::from_number(3),
-        vec!["192.0.2.1".parse().unwrap()],
-        2377,
-    );
+    networks.set_node_addresses(NodeId::from_number(3), vec!["192.0.2.1".parse().unwrap()], 2377);
     with_timeout(executor.retain(&[].into())).await.unwrap();
     assert_eq!(links(&machine), ["sw-in"]);
     networks.set_endpoints(Arc::default());
-    until("unused links to be removed", async || {
-        links(&machine).is_empty()
-    })
-    .await;
+    until("unused links to be removed", async || links(&machine).is_empty()).await;
 }
 
 #[tokio::test]
@@ -122,19 +98,14 @@ async fn task_has_addresses_and_dns() {
     let Some(machine) = machine() else { return };
     let script = "ip -o addr | grep eth0 | grep -c -e 10.0.1.5/24 -e fd00:1::5/64
         cat /etc/hosts | grep me; cat /etc/resolv.conf; ip route | grep -c default";
-    let task = with(
-        on_web(sh(1, script), &["10.0.1.5/24", "fd00:1::5/64"]),
-        |spec| {
-            let container = &mut spec.container;
-            container.hostname = "{{.Node.Hostname}}-me".to_owned();
-            container.dns.search = vec!["corp.example".to_owned()];
-            container.dns.options = vec!["timeout:1".to_owned()];
-            container.hosts = vec![HostAlias {
-                address: "10.9.9.9".parse().unwrap(),
-                name: "not-me".to_owned(),
-            }];
-        },
-    );
+    let task = with(on_web(sh(1, script), &["10.0.1.5/24", "fd00:1::5/64"]), |spec| {
+        let container = &mut spec.container;
+        container.hostname = "{{.Node.Hostname}}-me".to_owned();
+        container.dns.search = vec!["corp.example".to_owned()];
+        container.dns.options = vec!["timeout:1".to_owned()];
+        container.hosts =
+            vec![HostAlias { address: "10.9.9.9".parse().unwrap(), name: "not-me".to_owned() }];
+    });
     let expected = "2\n10.9.9.9\tnot-me\n10.0.1.5\tm1-me\nfd00:1::5\tm1-me\n\
                     nameserver 127.0.0.11\nsearch corp.example\noptions timeout:1 ndots:0\n1";
     assert_eq!(output(&machine, task).await, expected);
@@ -188,15 +159,10 @@ async fn task_without_network_is_on_the_default_bridge() {
     drive(&*controller, &mut task, TaskState::Running).await;
     task.attachments = vec![NetworkAttachment {
         network: web().id,
-        addresses: vec![
-            "10.0.1.7/24".parse().unwrap(),
-            "fd00:1::7/64".parse().unwrap(),
-        ],
+        addresses: vec!["10.0.1.7/24".parse().unwrap(), "fd00:1::7/64".parse().unwrap()],
         aliases: vec![],
     }];
-    with_timeout(controller.update(Arc::new(task.clone())))
-        .await
-        .unwrap();
+    with_timeout(controller.update(Arc::new(task.clone()))).await.unwrap();
     drive(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.state, TaskState::Complete, "{:?}", task.status);
     with_timeout(controller.remove()).await.unwrap();
@@ -205,10 +171,7 @@ async fn task_without_network_is_on_the_default_bridge() {
 #[tokio::test]
 async fn connections_between_tasks_survive_daemon_restart() {
     let Some(mut machine) = machine() else { return };
-    let mut server = on_web(
-        sh(1, "echo hello | nc -l -p 80"),
-        &["10.0.1.5/24", "fd00:1::5/64"],
-    );
+    let mut server = on_web(sh(1, "echo hello | nc -l -p 80"), &["10.0.1.5/24", "fd00:1::5/64"]);
     let controller = machine.controller(&server);
     drive(&*controller, &mut server, TaskState::Running).await;
     // Otherwise the networks of the first daemon continue, and remove the interfaces of new tasks.
@@ -237,10 +200,7 @@ async fn task_waits_for_unknown_network() {
     let controller = machine.controller(&task);
     let error = with_timeout(controller.prepare()).await.unwrap_err();
     assert!(matches!(error, executor::Error::Temporary(_)), "{error}");
-    assert!(
-        error.to_string().contains("is not known to this node yet"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("is not known to this node yet"), "{error}");
     with_timeout(controller.remove()).await.unwrap();
 }
 
@@ -262,10 +222,7 @@ async fn host_port_is_used_once() {
     let second = publish(on_web(sh(2, "true"), &["10.0.1.6/24"]));
     let other = machine.controller(&second);
     let error = with_timeout(other.prepare()).await.unwrap_err();
-    let expected = format!(
-        "8080/tcp of this node is in use by container {}",
-        first.name()
-    );
+    let expected = format!("8080/tcp of this node is in use by container {}", first.name());
     assert!(error.to_string().contains(&expected), "{error}");
     with_timeout(controller.remove()).await.unwrap();
     // A port that a program on the node uses is rejected with the program's name.
@@ -293,13 +250,8 @@ async fn allocated_host_port_is_reported() {
     let listener = machine.in_network(move || std::net::TcpListener::bind(("0.0.0.0", first_free)));
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
-    let [port] = &controller.status().unwrap().ports[..] else {
-        panic!("one port was requested")
-    };
-    assert_eq!(
-        (port.target_port, port.published_port),
-        (80, first_free + 1)
-    );
+    let [port] = &controller.status().unwrap().ports[..] else { panic!("one port was requested") };
+    assert_eq!((port.target_port, port.published_port), (80, first_free + 1));
     drop(listener);
     with_timeout(controller.remove()).await.unwrap();
 }

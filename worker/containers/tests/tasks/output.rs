@@ -23,36 +23,21 @@ async fn log_options_select_output() {
     assert_eq!(texts(&all)[..2], ["1", "2"]);
     assert!(all.iter().all(|line| line.timestamp.is_set()));
 
-    let out = LogOptions {
-        stderr: false,
-        ..LogOptions::default()
-    };
+    let out = LogOptions { stderr: false, ..LogOptions::default() };
     let read = |options| lines(&*controller, options);
     let read_out = read(out).await;
     assert_eq!(texts(&read_out)[998..], ["999", "1000", "late"]);
     let late = all.iter().find(|line| line.text == b"late").unwrap();
-    let since = LogOptions {
-        since: late.timestamp,
-        ..out
-    };
+    let since = LogOptions { since: late.timestamp, ..out };
     assert_eq!(texts(&read(since).await), ["late"]);
-    let none = LogOptions {
-        since: Timestamp(u64::MAX),
-        ..LogOptions::default()
-    };
+    let none = LogOptions { since: Timestamp(u64::MAX), ..LogOptions::default() };
     assert_eq!(read(none).await.len(), 0);
-    let errors = LogOptions {
-        stdout: false,
-        ..LogOptions::default()
-    };
+    let errors = LogOptions { stdout: false, ..LogOptions::default() };
     let errors = read(errors).await;
     assert_eq!(texts(&errors), ["err"]);
     assert_eq!(errors[0].stream, LogStreamName::Stderr);
     // Following the logs of an ended container ends, too.
-    let follow = LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    };
+    let follow = LogOptions { follow: true, ..LogOptions::default() };
     assert_eq!(with_timeout(read(follow)).await, all);
 }
 
@@ -74,10 +59,7 @@ async fn output_is_followed_to_the_end() {
     });
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Ready).await;
-    let mut stream = controller.logs(LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    });
+    let mut stream = controller.logs(LogOptions { follow: true, ..LogOptions::default() });
     drive(&*controller, &mut task, TaskState::Running).await;
     let (mut seen, mut has_caught_up) = (Vec::new(), false);
     while seen.len() < 2 || !has_caught_up {
@@ -86,11 +68,7 @@ async fn output_is_followed_to_the_end() {
         seen.extend(batch);
     }
     assert_eq!(texts(&seen), ["old", "first"]);
-    assert!(
-        tokio::time::timeout(Duration::from_millis(50), stream.next())
-            .await
-            .is_err()
-    );
+    assert!(tokio::time::timeout(Duration::from_millis(50), stream.next()).await.is_err());
     std::fs::write(gate.join("open"), "").unwrap();
     let mut seen = Vec::new();
     while let Some(batch) = with_timeout(stream.next()).await {
@@ -115,12 +93,7 @@ async fn logs_are_the_bytes_of_the_program() {
         read.extend(line.text);
         read.extend((!line.is_partial).then_some(b'\n'));
     }
-    let expected = [
-        &b"a\r\n\xff\n"[..],
-        " ".repeat(99_999).as_bytes(),
-        b"x\ntoken",
-    ]
-    .concat();
+    let expected = [&b"a\r\n\xff\n"[..], " ".repeat(99_999).as_bytes(), b"x\ntoken"].concat();
     assert_eq!(read, expected);
 }
 
@@ -130,14 +103,8 @@ async fn task_without_container_has_no_logs() {
         return;
     };
     let controller = machine.controller(&sh(1, "true"));
-    assert_eq!(
-        with_timeout(lines(&*controller, LogOptions::default())).await,
-        []
-    );
-    let follow = LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    };
+    assert_eq!(with_timeout(lines(&*controller, LogOptions::default())).await, []);
+    let follow = LogOptions { follow: true, ..LogOptions::default() };
     assert_eq!(with_timeout(lines(&*controller, follow)).await, []);
 }
 
@@ -149,10 +116,7 @@ async fn removed_task_ends_log_readers() {
     let mut task = sh(1, "echo on; sleep 1000");
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
-    let mut stream = controller.logs(LogOptions {
-        follow: true,
-        ..LogOptions::default()
-    });
+    let mut stream = controller.logs(LogOptions { follow: true, ..LogOptions::default() });
     // The first batch is empty if the program has not written yet.
     let mut seen = vec![];
     while seen.is_empty() {

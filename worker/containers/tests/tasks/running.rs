@@ -25,20 +25,10 @@ async fn task_runs_to_completion() {
     assert!(created.pid > 0 && created.exit_code.is_none());
     assert!(machine.executor().image_in_use(&machine.image));
     let (status, lines) = run(&machine, task.clone()).await;
-    assert_eq!(
-        (status.state, status.message.as_str()),
-        (TaskState::Complete, "finished")
-    );
+    assert_eq!((status.state, status.message.as_str()), (TaskState::Complete, "finished"));
     let ended = status.container_status.unwrap();
-    assert_eq!(
-        (ended.exit_code, ended.pid, ended.oom_killed),
-        (Some(0), 0, false)
-    );
-    let mut shown: Vec<_> = lines
-        .iter()
-        .map(|line| line.stream)
-        .zip(texts(&lines))
-        .collect();
+    assert_eq!((ended.exit_code, ended.pid, ended.oom_killed), (Some(0), 0, false));
+    let mut shown: Vec<_> = lines.iter().map(|line| line.stream).zip(texts(&lines)).collect();
     shown.sort_by_key(|(stream, _)| *stream == LogStreamName::Stderr);
     let out = (LogStreamName::Stdout, "out".to_owned());
     assert_eq!(shown, [out, (LogStreamName::Stderr, "err".to_owned())]);
@@ -71,22 +61,10 @@ async fn errors_contain_the_reason() {
         ..types::container_spec::Mount::default()
     };
     let cases = [
+        (sh(1, "exit 3"), TaskState::Failed, Some(3), "task: non-zero exit (3)"),
+        (sh(2, "exit 137"), TaskState::Failed, Some(137), "task: non-zero exit (137)"),
         (
-            sh(1, "exit 3"),
-            TaskState::Failed,
-            Some(3),
-            "task: non-zero exit (3)",
-        ),
-        (
-            sh(2, "exit 137"),
-            TaskState::Failed,
-            Some(137),
-            "task: non-zero exit (137)",
-        ),
-        (
-            with(sh(3, ""), |spec| {
-                spec.container.command = vec!["/nope".to_owned()]
-            }),
+            with(sh(3, ""), |spec| spec.container.command = vec!["/nope".to_owned()]),
             TaskState::Failed,
             Some(127),
             "starting container failed: exec /nope: No such file or directory (os error 2)",
@@ -111,9 +89,7 @@ async fn errors_contain_the_reason() {
              the image's /etc/passwd has no such user",
         ),
         (
-            with(sh(7, ""), |spec| {
-                spec.container.hostname = "{{.Nope}}".to_owned()
-            }),
+            with(sh(7, ""), |spec| spec.container.hostname = "{{.Nope}}".to_owned()),
             TaskState::Rejected,
             None,
             "expanding hostname failed: unknown placeholder {{.Nope}}",

@@ -46,10 +46,7 @@ async fn running_container_is_attached_after_restart() {
     open_gate(&machine);
     drive(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.err, "task: non-zero exit (7)");
-    assert_eq!(
-        texts(&lines(&*controller, LogOptions::default()).await),
-        ["begun", "over"]
-    );
+    assert_eq!(texts(&lines(&*controller, LogOptions::default()).await), ["begun", "over"]);
 }
 
 #[tokio::test]
@@ -77,12 +74,8 @@ async fn exit_during_restart_is_reported() {
     open_gate(&machine);
     let exit = machine.container_dir(&task).join(EXIT_FILE);
     until("the end", async || exit.exists()).await;
-    for resumed in [
-        TaskState::Preparing,
-        TaskState::Ready,
-        TaskState::Starting,
-        TaskState::Running,
-    ] {
+    for resumed in [TaskState::Preparing, TaskState::Ready, TaskState::Starting, TaskState::Running]
+    {
         let mut task = task.clone();
         task.status.state = resumed;
         let controller = machine.controller(&task);
@@ -101,10 +94,7 @@ async fn shim_crash_during_restart_fails_the_task() {
     let mut task = gated(&machine, 1);
     drive(&*machine.controller(&task), &mut task, TaskState::Running).await;
     let dir = machine.container_dir(&task);
-    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE)
-        .unwrap()
-        .unwrap()
-        .shim;
+    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE).unwrap().unwrap().shim;
     machine.reopen();
     kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
     until("the shim to exit", async || !shim.exists()).await;
@@ -114,16 +104,10 @@ async fn shim_crash_during_restart_fails_the_task() {
         let controller = machine.controller(&task);
         drive(&*controller, &mut task, TaskState::Complete).await;
         assert_eq!(task.status.state, TaskState::Failed);
-        assert!(
-            task.status.err.starts_with("the container was lost: "),
-            "{}",
-            task.status.err
-        );
+        assert!(task.status.err.starts_with("the container was lost: "), "{}", task.status.err);
         assert_eq!(task.status.container_status.unwrap().exit_code, Some(137));
     }
-    with_timeout(machine.controller(&task).remove())
-        .await
-        .unwrap();
+    with_timeout(machine.controller(&task).remove()).await.unwrap();
 }
 
 #[tokio::test]
@@ -135,10 +119,7 @@ async fn shim_crash_fails_the_task() {
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Running).await;
     let dir = machine.container_dir(&task);
-    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE)
-        .unwrap()
-        .unwrap()
-        .shim;
+    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE).unwrap().unwrap().shim;
     let ended = drive(&*controller, &mut task, TaskState::Complete);
     let killed = async {
         tokio::task::yield_now().await;
@@ -146,11 +127,7 @@ async fn shim_crash_fails_the_task() {
     };
     tokio::join!(ended, killed);
     assert_eq!(task.status.state, TaskState::Failed);
-    assert!(
-        task.status.err.starts_with("the container was lost: "),
-        "{}",
-        task.status.err
-    );
+    assert!(task.status.err.starts_with("the container was lost: "), "{}", task.status.err);
 }
 
 #[tokio::test]
@@ -163,21 +140,15 @@ async fn containers_of_unknown_tasks_are_removed() {
         drive(&*machine.controller(task), task, TaskState::Running).await;
     }
     let [known, unknown, ended] = tasks;
-    with_timeout(machine.controller(&ended).terminate())
-        .await
-        .unwrap();
+    with_timeout(machine.controller(&ended).terminate()).await.unwrap();
     machine.reopen();
     let set = BTreeSet::from([known.id]);
     with_timeout(machine.executor().retain(&set)).await.unwrap();
     assert_eq!(machine.containers(), [known.id.to_string()]);
     assert_eq!(machine.files("records"), [format!("{}.json", known.id)]);
     assert_eq!(machine.controller(&unknown).status(), None);
-    with_timeout(machine.controller(&known).prepare())
-        .await
-        .unwrap();
-    with_timeout(machine.controller(&known).terminate())
-        .await
-        .unwrap();
+    with_timeout(machine.controller(&known).prepare()).await.unwrap();
+    with_timeout(machine.controller(&known).terminate()).await.unwrap();
 }
 
 #[tokio::test]
@@ -202,10 +173,7 @@ async fn container_lost_before_start_is_created_again() {
     let mut task = gated(&machine, 1);
     drive(&*machine.controller(&task), &mut task, TaskState::Ready).await;
     let dir = machine.container_dir(&task);
-    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE)
-        .unwrap()
-        .unwrap()
-        .shim;
+    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE).unwrap().unwrap().shim;
     kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
     until("the shim to exit", async || !shim.exists()).await;
     machine.reopen();
@@ -214,8 +182,5 @@ async fn container_lost_before_start_is_created_again() {
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Complete).await;
     assert_eq!(task.status.err, "task: non-zero exit (7)");
-    assert_eq!(
-        texts(&lines(&*controller, LogOptions::default()).await),
-        ["begun", "over"]
-    );
+    assert_eq!(texts(&lines(&*controller, LogOptions::default()).await), ["begun", "over"]);
 }

@@ -18,24 +18,13 @@ use crate::machine::{Machine, drive, output, run, sh, with};
 
 /// An image with files in `/data`, which it declares as a volume.
 fn import_application(machine: &Machine) {
-    let files = [
-        ("data/", ""),
-        ("data/seed", "from the image"),
-        ("srv/app/file", "app"),
-    ];
+    let files = [("data/", ""), ("data/seed", "from the image"), ("srv/app/file", "app")];
     let mut changes = ImportChanges::default();
     changes.config.cmd = vec!["true".to_owned()];
     changes.config.volumes = vec!["/data".to_owned()];
     let name = Some("application".parse().unwrap());
     let images = machine.executor().images();
-    images
-        .import(
-            &*busybox::archive(&files).unwrap(),
-            name,
-            changes,
-            &mut |_| {},
-        )
-        .unwrap();
+    images.import(&*busybox::archive(&files).unwrap(), name, changes, &mut |_| {}).unwrap();
 }
 
 fn volume(source: &str, target: &str, options: VolumeOptions) -> Mount {
@@ -85,35 +74,18 @@ async fn declared_volume_is_writable_and_removed_with_its_task() {
     import_application(&machine);
     let script = "cat /data/seed; echo; echo new > /data/seed && cat /data/seed
         (echo x > /x) 2>/dev/null || echo read-only";
-    let mut task = with(application(1, script, vec![]), |spec| {
-        spec.container.read_only = true
-    });
+    let mut task = with(application(1, script, vec![]), |spec| spec.container.read_only = true);
     let controller = machine.controller(&task);
     drive(&*controller, &mut task, TaskState::Ready).await;
     let volumes = machine.volumes().list();
-    let [summary] = volumes.as_slice() else {
-        panic!("{volumes:?}")
-    };
-    assert_eq!(
-        (summary.volume.name.len(), &summary.tasks[..]),
-        (64, &["web.4".to_owned()][..])
-    );
-    let refused = machine
-        .volumes()
-        .remove(&summary.volume.name)
-        .await
-        .unwrap_err();
-    assert!(
-        refused.to_string().contains("in use by task web.4"),
-        "{refused}"
-    );
+    let [summary] = volumes.as_slice() else { panic!("{volumes:?}") };
+    assert_eq!((summary.volume.name.len(), &summary.tasks[..]), (64, &["web.4".to_owned()][..]));
+    let refused = machine.volumes().remove(&summary.volume.name).await.unwrap_err();
+    assert!(refused.to_string().contains("in use by task web.4"), "{refused}");
     let data = summary.mountpoint.clone().unwrap();
     assert!(data.exists());
     drop(controller);
-    assert_eq!(
-        output(&machine, task).await,
-        "from the image\nnew\nread-only"
-    );
+    assert_eq!(output(&machine, task).await, "from the image\nnew\nread-only");
     assert!(machine.volumes().list().is_empty() && !data.exists());
 }
 
@@ -123,52 +95,25 @@ async fn options_of_volumes_are_applied() {
         return;
     };
     import_application(&machine);
-    let empty = VolumeOptions {
-        no_copy: true,
-        ..VolumeOptions::default()
-    };
-    let part = VolumeOptions {
-        subpath: "a/b".to_owned(),
-        ..VolumeOptions::default()
-    };
+    let empty = VolumeOptions { no_copy: true, ..VolumeOptions::default() };
+    let part = VolumeOptions { subpath: "a/b".to_owned(), ..VolumeOptions::default() };
     let mut memory = VolumeOptions::default();
-    let options = [
-        ("type", "tmpfs"),
-        ("device", "tmpfs"),
-        ("o", "size=1m,mode=750"),
-    ];
+    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,mode=750")];
     let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
     memory.driver_config.options = options.into();
-    let fixed = Mount {
-        read_only: true,
-        ..volume("db", "/fixed", VolumeOptions::default())
-    };
+    let fixed = Mount { read_only: true, ..volume("db", "/fixed", VolumeOptions::default()) };
     let script = "ls /data; mkdir -p /data/a/b; echo x > /data/a/b/c
         stat -f -c %T /memory; stat -c %a /memory; touch /fixed/x 2>/dev/null || echo refused";
-    let mounts = vec![
-        volume("db", "/data", empty),
-        volume("memory", "/memory", memory),
-        fixed,
-    ];
+    let mounts = vec![volume("db", "/data", empty), volume("memory", "/memory", memory), fixed];
     let seen = output(&machine, application(1, script, mounts)).await;
     assert_eq!(seen, "tmpfs\n750\nrefused");
     let mounts = vec![volume("db", "/part", part)];
-    assert_eq!(
-        output(&machine, application(2, "cat /part/c", mounts)).await,
-        "x"
-    );
-    let missing = VolumeOptions {
-        subpath: "nowhere".to_owned(),
-        ..VolumeOptions::default()
-    };
+    assert_eq!(output(&machine, application(2, "cat /part/c", mounts)).await, "x");
+    let missing = VolumeOptions { subpath: "nowhere".to_owned(), ..VolumeOptions::default() };
     let mounts = vec![volume("db", "/part", missing)];
     let (status, _) = run(&machine, application(3, "true", mounts)).await;
     assert_eq!(status.state, TaskState::Rejected);
-    assert!(
-        status.err.contains("no file or directory \"nowhere\""),
-        "{}",
-        status.err
-    );
+    assert!(status.err.contains("no file or directory \"nowhere\""), "{}", status.err);
 }
 
 #[tokio::test]
@@ -205,10 +150,7 @@ async fn interrupted_copy_is_repeated() {
     let mut task = application(1, "true", db());
     drive(&*machine.controller(&task), &mut task, TaskState::Ready).await;
     let data = machine.volumes().get("db").unwrap().mountpoint.unwrap();
-    assert!(
-        !data.with_file_name("copying").exists(),
-        "the copy is complete"
-    );
+    assert!(!data.with_file_name("copying").exists(), "the copy is complete");
     machine.controller(&task).remove().await.unwrap();
 
     // As after a crash in the middle of the copy.
@@ -231,19 +173,13 @@ async fn task_waits_until_its_predecessor_has_stopped() {
     let mut old = application(1, "trap '' TERM; while true; do sleep 1; done", db());
     let old_controller = machine.controller(&old);
     drive(&*old_controller, &mut old, TaskState::Running).await;
-    let stopped = Task {
-        desired_state: TaskState::Shutdown,
-        ..old.clone()
-    };
+    let stopped = Task { desired_state: TaskState::Shutdown, ..old.clone() };
     old_controller.update(Arc::new(stopped)).await.unwrap();
     let mut new = application(2, "true", db());
     let controller = machine.controller(&new);
     drive(&*controller, &mut new, TaskState::Starting).await;
     let waiting = with_timeout(controller.start()).await.unwrap_err();
-    let text = format!(
-        "waiting for task {} to stop, which uses the same volumes",
-        old.id
-    );
+    let text = format!("waiting for task {} to stop, which uses the same volumes", old.id);
     assert_eq!(waiting, Error::Temporary(text));
     old_controller.terminate().await.unwrap();
     drive(&*controller, &mut new, TaskState::Complete).await;
@@ -268,21 +204,14 @@ async fn plugins_provide_volumes() {
         spec.container.mounts = of_plugin("media", "remote");
     });
     output(&machine, write).await;
-    assert_eq!(
-        std::fs::read_to_string(remote.join("file")).unwrap(),
-        "hi\n"
-    );
+    assert_eq!(std::fs::read_to_string(remote.join("file")).unwrap(), "hi\n");
 
     let missing = with(sh(2, "true"), |spec| {
         spec.container.mounts = of_plugin("other", "absent");
     });
     let (status, _) = run(&machine, missing).await;
     assert_eq!(status.state, TaskState::Rejected);
-    assert!(
-        status.err.contains("volume plugin absent failed"),
-        "{}",
-        status.err
-    );
+    assert!(status.err.contains("volume plugin absent failed"), "{}", status.err);
 }
 
 /// A file system whose server never responds.
@@ -293,16 +222,10 @@ struct Hanging(
 
 impl Hanging {
     fn mount(dir: &Path) -> Option<Self> {
-        let open = std::fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open("/dev/fuse");
+        let open = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse");
         std::fs::create_dir(dir).unwrap();
         let device = open.ok()?;
-        let options = format!(
-            "fd={},rootmode=40000,user_id=0,group_id=0",
-            device.as_raw_fd()
-        );
+        let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
         let options = std::ffi::CString::new(options).unwrap();
         let flags = rustix::mount::MountFlags::empty();
         let mounted = rustix::mount::mount("hanging", dir, "fuse", flags, options.as_c_str());
@@ -341,10 +264,7 @@ async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
         controller.remove().await.unwrap();
     });
     with_timeout(join_all(removed)).await;
-    until("the containers are removed", async || {
-        machine.containers().is_empty()
-    })
-    .await;
+    until("the containers are removed", async || machine.containers().is_empty()).await;
     let mut volumes = machine.volumes().list().into_iter();
     assert!(volumes.all(|volume| volume.tasks.is_empty()));
 }

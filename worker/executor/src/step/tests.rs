@@ -19,11 +19,7 @@ struct Scripted {
 
 impl Scripted {
     fn new(answer: Result<(), Error>, exit: Result<Exit, Error>) -> Self {
-        Self {
-            answer,
-            exit,
-            requests: Mutex::new(vec![]),
-        }
+        Self { answer, exit, requests: Mutex::new(vec![]) }
     }
 
     fn note(&self, request: &'static str) -> Result<(), Error> {
@@ -69,10 +65,7 @@ impl Controller for Scripted {
 
 fn task(state: TaskState, desired: TaskState) -> Task {
     Task {
-        status: TaskStatus {
-            state,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state, ..TaskStatus::default() },
         desired_state: desired,
         ..types::testing::task(1)
     }
@@ -89,11 +82,7 @@ async fn run(
     loop {
         match step(&task, controller).await {
             Outcome::Rest => return steps,
-            Outcome::Moved {
-                state,
-                message,
-                err,
-            } => {
+            Outcome::Moved { state, message, err } => {
                 assert!(state > task.status.state, "states only grow");
                 task.status.state = state;
                 steps.push((state, message, err));
@@ -129,10 +118,7 @@ async fn successful_task_passes_all_states() {
             (Complete, "finished", ""),
         ]
     );
-    assert_eq!(
-        *controller.requests.lock().unwrap(),
-        ["prepare", "start", "wait"]
-    );
+    assert_eq!(*controller.requests.lock().unwrap(), ["prepare", "start", "wait"]);
 }
 
 #[tokio::test]
@@ -167,20 +153,12 @@ async fn errors_reject_task_before_start_and_fail_it_afterwards() {
 #[tokio::test]
 async fn temporary_errors_are_retried_in_every_state() {
     use TaskState::*;
-    for (from, desired) in [
-        (Preparing, Running),
-        (Starting, Running),
-        (Running, Running),
-        (Running, Shutdown),
-    ] {
-        let controller = Scripted::new(
-            Err(Error::Temporary("busy".to_owned())),
-            Ok(Exit::default()),
-        );
-        assert_eq!(
-            history(&run(from, desired, &controller).await),
-            [(from, "retry", "busy")]
-        );
+    for (from, desired) in
+        [(Preparing, Running), (Starting, Running), (Running, Running), (Running, Shutdown)]
+    {
+        let controller =
+            Scripted::new(Err(Error::Temporary("busy".to_owned())), Ok(Exit::default()));
+        assert_eq!(history(&run(from, desired, &controller).await), [(from, "retry", "busy")]);
     }
 }
 
@@ -190,18 +168,10 @@ async fn exit_code_determines_final_state() {
         (0, "", TaskState::Complete, ""),
         (0, "out of memory", TaskState::Complete, ""),
         (3, "", TaskState::Failed, "task: non-zero exit (3)"),
-        (
-            137,
-            "out of memory",
-            TaskState::Failed,
-            "task: non-zero exit (137): out of memory",
-        ),
+        (137, "out of memory", TaskState::Failed, "task: non-zero exit (137): out of memory"),
     ];
     for (code, reason, state, err) in table {
-        let exit = Exit {
-            code,
-            reason: reason.to_owned(),
-        };
+        let exit = Exit { code, reason: reason.to_owned() };
         let controller = Scripted::new(Ok(()), Ok(exit));
         let steps = run(TaskState::Running, TaskState::Running, &controller).await;
         assert_eq!((steps[0].0, steps[0].2.as_str()), (state, err));

@@ -12,9 +12,7 @@ pub(super) struct GzipReader<R> {
 
 impl<R: Read> GzipReader<R> {
     pub(super) fn new(input: Input<R>) -> Self {
-        Self {
-            member: GzDecoder::new(input),
-        }
+        Self { member: GzDecoder::new(input) }
     }
 
     pub(super) fn input(&self) -> &Input<R> {

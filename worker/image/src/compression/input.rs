@@ -18,21 +18,11 @@ pub(super) struct Input<R> {
 
 impl<R> Input<R> {
     pub(super) fn new(inner: R) -> Self {
-        Self {
-            inner: Some(inner),
-            buffer: vec![0; BUFFER_BYTES],
-            ..Self::empty()
-        }
+        Self { inner: Some(inner), buffer: vec![0; BUFFER_BYTES], ..Self::empty() }
     }
 
     pub(super) fn empty() -> Self {
-        Self {
-            inner: None,
-            buffer: Vec::new(),
-            start: 0,
-            end: 0,
-            has_failed: false,
-        }
+        Self { inner: None, buffer: Vec::new(), start: 0, end: 0, has_failed: false }
     }
 
     /// Whether the source returned an error.

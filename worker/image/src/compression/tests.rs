@@ -67,16 +67,10 @@ fn other_data_after_gzip_is_ignored() {
 fn truncated_streams_are_reported_at_every_position() {
     let text: Vec<u8> = (0..3_000_u32).flat_map(u32::to_le_bytes).collect();
     for whole in [gzip(&text), zstd(&text), bzip2(&text), XZ.to_vec()] {
-        for cut in (MAGIC_BYTES..whole.len())
-            .step_by(7)
-            .chain([whole.len() - 1])
-        {
+        for cut in (MAGIC_BYTES..whole.len()).step_by(7).chain([whole.len() - 1]) {
             let error = read(&whole[..cut]).expect_err("truncated");
             let error = crate::Error::read("it", error);
-            assert!(
-                matches!(error, crate::Error::Truncated { .. }),
-                "{cut}: {error:?}"
-            );
+            assert!(matches!(error, crate::Error::Truncated { .. }), "{cut}: {error:?}");
         }
     }
 }

@@ -19,11 +19,7 @@ impl<R: Read> ZstdReader<R> {
     pub(super) fn new(input: Input<R>) -> io::Result<Self> {
         let mut decoder = Decoder::new()?;
         decoder.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))?;
-        Ok(Self {
-            input,
-            decoder,
-            in_frame: false,
-        })
+        Ok(Self { input, decoder, in_frame: false })
     }
 
     pub(super) fn input(&self) -> &Input<R> {

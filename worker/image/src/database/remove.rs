@@ -29,16 +29,9 @@ impl Database {
         let id = found.id();
         let reference = match found {
             Found::Name(name, _) => Some(name),
-            Found::Id(_) => text
-                .parse()
-                .ok()
-                .filter(|name: &Reference| name.digest().is_some()),
+            Found::Id(_) => text.parse().ok().filter(|name: &Reference| name.digest().is_some()),
         };
-        let Selection {
-            mut untagged,
-            repo_digests,
-            is_last,
-        } = self.select(id, reference.as_ref());
+        let Selection { mut untagged, repo_digests, is_last } = self.select(id, reference.as_ref());
         if untagged.is_empty() && repo_digests.is_empty() && !is_last {
             let name = text.to_owned();
             return Err(Error::UnknownImage { name });
@@ -84,11 +77,7 @@ impl Database {
         let known = self.images[&id].repo_digests().cloned();
         let (repo_digests, kept_digests): (Vec<_>, Vec<_>) =
             known.partition(|known| !has_name && is_in_repository(known));
-        Selection {
-            untagged,
-            repo_digests,
-            is_last: kept.is_empty() && kept_digests.is_empty(),
-        }
+        Selection { untagged, repo_digests, is_last: kept.is_empty() && kept_digests.is_empty() }
     }
 }
 

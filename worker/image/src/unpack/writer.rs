@@ -36,14 +36,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub(super) fn new(tree: Tree, into: &'a Path, what: &'a str) -> Self {
-        Self {
-            tree,
-            into,
-            what,
-            file: None,
-            is_opaque: false,
-            has_aufs_links: false,
-        }
+        Self { tree, into, what, file: None, is_opaque: false, has_aufs_links: false }
     }
 
     /// Writes everything it receives.

@@ -55,9 +55,7 @@ impl Tar {
 
     /// Adds extended headers for the next entry.
     pub(crate) fn pax(mut self, records: &[(&str, &[u8])]) -> Self {
-        self.0
-            .append_pax_extensions(records.iter().copied())
-            .unwrap();
+        self.0.append_pax_extensions(records.iter().copied()).unwrap();
         self
     }
 
@@ -159,12 +157,7 @@ impl Layout {
             .dir("blobs/")
             .dir("blobs/sha256/");
         for (hex, bytes) in self.blobs {
-            tar = tar.with(
-                &format!("blobs/sha256/{hex}"),
-                EntryType::Regular,
-                &bytes,
-                |_| {},
-            );
+            tar = tar.with(&format!("blobs/sha256/{hex}"), EntryType::Regular, &bytes, |_| {});
         }
         for (path, bytes) in self.extra {
             tar = tar.with(&path, EntryType::Regular, &bytes, |_| {});

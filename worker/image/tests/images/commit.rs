@@ -17,9 +17,7 @@ fn commit(fixture: &Fixture, parent: ImageId, layer: &[u8], name: &str) -> Resul
         message: "by hand".to_owned(),
         created_by: "sh".to_owned(),
     };
-    fixture
-        .store
-        .commit(layer, Some(name.parse().unwrap()), changes)
+    fixture.store.commit(layer, Some(name.parse().unwrap()), changes)
 }
 
 #[test]
@@ -36,27 +34,17 @@ fn a_commit_adds_a_layer_to_the_image_of_a_container() {
     assert_eq!(fixture.store.layers(&id).unwrap().len(), 2);
     let history = fixture.store.history("web:2").unwrap();
     let last = history.last().unwrap();
-    assert_eq!(
-        (&*last.created_by, &*last.comment, last.size_bytes),
-        ("sh", "by hand", 1)
-    );
+    assert_eq!((&*last.created_by, &*last.comment, last.size_bytes), ("sh", "by hand", 1));
     // Other nodes receive both layers.
     assert_eq!(fixture.store.upload("web:2").unwrap().blobs.len(), 3);
 
     let same = commit(&fixture, id, &Tar::new().build(), "web:3").unwrap();
-    assert_eq!(
-        fixture.store.layers(&same).unwrap().len(),
-        2,
-        "nothing has changed"
-    );
+    assert_eq!(fixture.store.layers(&same).unwrap().len(), 2, "nothing has changed");
     fixture.store.remove("web", true, &|_| false).unwrap();
     assert_eq!(fixture.store.layers(&id).unwrap().len(), 2);
 
     let before = fixture.paths();
-    for (layer, parent) in [
-        (&changes[..700], id),
-        (&changes, ImageId(image::Digest::of(b""))),
-    ] {
+    for (layer, parent) in [(&changes[..700], id), (&changes, ImageId(image::Digest::of(b"")))] {
         commit(&fixture, parent, layer, "web:4").unwrap_err();
         assert_eq!(fixture.paths(), before);
     }

@@ -77,11 +77,7 @@ fn only_leftovers_of_a_crash_are_deleted() {
     let store = open(dir.path()).unwrap();
     assert_eq!(count(&dir.path().join("tmp")), 0);
     assert_eq!(count(&dir.path().join("layers")), 1);
-    assert_eq!(
-        count(&dir.path().join("blobs")),
-        2,
-        "configuration and manifest"
-    );
+    assert_eq!(count(&dir.path().join("blobs")), 2, "configuration and manifest");
     assert!(store.layers(&id).unwrap()[0].join("web").exists());
 }
 
@@ -90,10 +86,7 @@ fn the_store_is_locked_by_one_process() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).unwrap();
     let error = open(dir.path()).map(drop).unwrap_err();
-    assert!(
-        error.to_string().ends_with("is in use by another process"),
-        "{error}"
-    );
+    assert!(error.to_string().ends_with("is in use by another process"), "{error}");
     let clone = store.clone();
     drop(store);
     assert!(open(dir.path()).is_err(), "a clone holds it as well");
@@ -119,10 +112,7 @@ fn unreadable_databases_are_not_changed() {
     let later = r#"{"version": 9, "other": 1}"#;
     let table = [
         ("{", "is damaged"),
-        (
-            r#"{"version":1,"names":{"Bad Name":"x"},"images":{},"layers":{}}"#,
-            "is damaged",
-        ),
+        (r#"{"version":1,"names":{"Bad Name":"x"},"images":{},"layers":{}}"#, "is damaged"),
         (later, "has version 9, this release reads up to 1"),
     ];
     for (text, expected) in table {
@@ -135,11 +125,7 @@ fn unreadable_databases_are_not_changed() {
         let error = open(dir.path()).map(drop).unwrap_err();
         assert!(chain(&error).contains(expected), "{}", chain(&error));
         assert_eq!(std::fs::read_to_string(&database).unwrap(), text);
-        assert_eq!(
-            count(&dir.path().join("layers")),
-            1,
-            "layers are left alone as well"
-        );
+        assert_eq!(count(&dir.path().join("layers")), 1, "layers are left alone as well");
     }
 }
 
@@ -182,12 +168,7 @@ fn foreign_directories_are_not_changed() {
     // Like /var, including a link with the same name.
     std::os::unix::fs::symlink("elsewhere", dir.path().join("images.lock")).unwrap();
     let error = open(dir.path()).map(drop).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .ends_with("is not empty and not an image store"),
-        "{error}"
-    );
+    assert!(error.to_string().ends_with("is not empty and not an image store"), "{error}");
     assert!(dir.path().join("tmp/letter").exists());
     assert_eq!(count(dir.path()), 2);
 }

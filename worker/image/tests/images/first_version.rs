@@ -64,11 +64,8 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
         let line = format!("{:o} {owner:?} {} {content}", it.mode(), it.mtime());
         let name = path.strip_prefix(dir).unwrap().display().to_string();
         // The time of a whiteout has no meaning.
-        let line = if it.rdev() == 0 && line.contains("device") {
-            "whiteout".to_owned()
-        } else {
-            line
-        };
+        let line =
+            if it.rdev() == 0 && line.contains("device") { "whiteout".to_owned() } else { line };
         found.insert(name, line);
     }
     found
@@ -78,10 +75,7 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
 fn layers() -> [Vec<u8>; 2] {
     let capability = b"\x01\0\0\x02\0\x20\0\0\0\0\0\0\0\0\0\0\x0a\0\0\0";
     let long = format!("{0}/{0}", "d".repeat(80));
-    let lower = Tar::new()
-        .dir("etc/")
-        .file("etc/base", "base")
-        .file("gone", "");
+    let lower = Tar::new().dir("etc/").file("etc/base", "base").file("gone", "");
     let upper = Tar::new()
         .with("./", EntryType::Directory, b"", |h| h.set_mode(0o711))
         .file(".wh.gone", "")
@@ -112,17 +106,10 @@ fn images_without_archives_reach_other_nodes() {
     let fixture = Fixture::new();
     let id = fixture.load(&layout("web:1", &[&lower, &upper])).unwrap()[0].id;
     let fixture = without_archives(fixture);
-    assert!(
-        fixture.store.upload("web:1").is_err(),
-        "the layers have archives"
-    );
+    assert!(fixture.store.upload("web:1").is_err(), "the layers have archives");
     fixture.store.rebuild_archives().unwrap();
 
-    assert_eq!(
-        fixture.store.resolve("web:1").unwrap(),
-        id,
-        "the ID has changed"
-    );
+    assert_eq!(fixture.store.resolve("web:1").unwrap(), id, "the ID has changed");
     // After the digests of the first version, whose documents are lost.
     let digest: Digest = fixture.store.list()[0].digests[0];
     let before = fixture.paths();
@@ -134,38 +121,24 @@ fn images_without_archives_reach_other_nodes() {
     assert_eq!(fixture.paths(), before, "archives are created once");
 
     // From node to node.
-    let documents = fixture
-        .store
-        .documents(digest, Duration::ZERO)
-        .unwrap()
-        .unwrap();
+    let documents = fixture.store.documents(digest, Duration::ZERO).unwrap().unwrap();
     let other = Fixture::new();
     let name = "web:1".parse().unwrap();
     let pull = other.store.pull((*documents).clone(), Some(&name)).unwrap();
     for layer in pull.missing() {
-        let archive = fixture
-            .store
-            .open_layer(layer.diff_id, Duration::ZERO)
-            .unwrap();
-        pull.receive(&layer, true, archive.unwrap(), &mut |_| {})
-            .unwrap();
+        let archive = fixture.store.open_layer(layer.diff_id, Duration::ZERO).unwrap();
+        pull.receive(&layer, true, archive.unwrap(), &mut |_| {}).unwrap();
     }
     let received = pull.finish().unwrap();
     // As an archive.
     let mut saved = Vec::new();
-    fixture
-        .store
-        .save(&["web:1".to_owned()], &mut saved)
-        .unwrap();
+    fixture.store.save(&["web:1".to_owned()], &mut saved).unwrap();
     let third = Fixture::new();
     assert_eq!(third.load(&saved).unwrap()[0].id, received);
 
     let expected = fixture.store.layers(&id).unwrap();
     for store in [&other.store, &third.store] {
-        assert_eq!(
-            store.config(&received).unwrap(),
-            fixture.store.config(&id).unwrap()
-        );
+        assert_eq!(store.config(&received).unwrap(), fixture.store.config(&id).unwrap());
         let layers = store.layers(&received).unwrap();
         assert_eq!(layers.len(), expected.len());
         for (layer, expected) in layers.iter().zip(&expected) {

@@ -73,41 +73,23 @@ fn other_files_are_not_images() {
         (b"hello".to_vec(), "truncated"),
         (vec![b'x'; 4096], "not a tar archive"),
         (b"\xfd7zXZ\0 and so on".to_vec(), "damaged"),
-        (
-            b"\x04\x22\x4d\x18 and so on".to_vec(),
-            "compressed with lz4",
-        ),
+        (b"\x04\x22\x4d\x18 and so on".to_vec(), "compressed with lz4"),
         (Tar::new().build(), "contains no image: index.json"),
         (app(), "image import"),
-        (
-            file("index.json", "{"),
-            "index.json is not a valid JSON document",
-        ),
-        (
-            file("index.json", "[1]"),
-            "index.json is not a valid JSON document",
-        ),
-        (
-            file("manifest.json", "{}"),
-            "manifest.json is not a valid JSON document",
-        ),
+        (file("index.json", "{"), "index.json is not a valid JSON document"),
+        (file("index.json", "[1]"), "index.json is not a valid JSON document"),
+        (file("manifest.json", "{}"), "manifest.json is not a valid JSON document"),
         (
             file("manifest.json", r#"{"schemaVersion":2,"layers":[]}"#),
             "the format `dir:` of skopeo",
         ),
         (file("manifest.json", "[]"), "the archive contains no image"),
-        (
-            file("index.json", r#"{"manifests":[]}"#),
-            "the archive contains no image",
-        ),
+        (file("index.json", r#"{"manifests":[]}"#), "the archive contains no image"),
         (
             file("manifest.json", r#"[{"Config":"c.json","Layers":[]}]"#),
             "refers to the configuration c.json but does not contain it",
         ),
-        (
-            docker_save(&["Not A Name"], &[&app()]),
-            "`Not A Name` is not an image name",
-        ),
+        (docker_save(&["Not A Name"], &[&app()]), "`Not A Name` is not an image name"),
         (nested, "nests indexes"),
         (gzip(&gzip(&layout("web", &[&app()]))), "not a tar archive"),
     ];
@@ -131,14 +113,8 @@ fn read_errors_are_reported_and_leave_no_files() {
     let fixture = Fixture::new();
     let before = fixture.paths();
     let archive = layout("web", &[&app()]);
-    let error = fixture
-        .store
-        .load(Failing(&archive[..2000]), &mut |_| {})
-        .unwrap_err();
-    assert_eq!(
-        chain(&error),
-        "could not read the archive: the client went away"
-    );
+    let error = fixture.store.load(Failing(&archive[..2000]), &mut |_| {}).unwrap_err();
+    assert_eq!(chain(&error), "could not read the archive: the client went away");
     assert_eq!(fixture.paths(), before);
 }
 
@@ -160,29 +136,20 @@ fn full_disks_are_reported_and_leave_no_files() {
     .unwrap();
     let dir = format!("/proc/self/fd/{}/store", root.as_raw_fd());
     let store = ImageStore::open(dir.as_ref(), Options::default()).unwrap();
-    store
-        .load(&layout("small", &[&app()])[..], &mut |_| {})
-        .unwrap();
+    store.load(&layout("small", &[&app()])[..], &mut |_| {}).unwrap();
     let free = || rustix::fs::fstatvfs(&root).unwrap().f_bfree;
     let before = free();
     // The first archive exceeds the space while it is received, the second one while it is
     // unpacked.
     for bytes in [3_000_000, 1_200_000] {
         let layer = Tar::new().file("large", &"x".repeat(bytes)).build();
-        let error = store
-            .load(&layout("large", &[&layer])[..], &mut |_| {})
-            .unwrap_err();
+        let error = store.load(&layout("large", &[&layer])[..], &mut |_| {}).unwrap_err();
         assert!(matches!(error, Error::NoSpace { .. }), "{error:?}");
-        assert!(
-            error.to_string().starts_with("no space left for images"),
-            "{error}"
-        );
+        assert!(error.to_string().starts_with("no space left for images"), "{error}");
         assert_eq!(free(), before, "nothing is left behind");
     }
     assert!(store.resolve("small").is_ok());
-    store
-        .load(&layout("more", &[&app()])[..], &mut |_| {})
-        .unwrap();
+    store.load(&layout("more", &[&app()])[..], &mut |_| {}).unwrap();
 }
 
 /// Flips single bits throughout an archive.
@@ -199,10 +166,7 @@ fn flipped_bits_are_rejected_or_harmless() {
         if let Ok(loaded) = fixture.load(&archive) {
             for image in loaded {
                 let dir = fixture.store.layers(&image.id).unwrap().remove(0);
-                assert_eq!(
-                    std::fs::read_to_string(dir.join("bin/web")).unwrap(),
-                    "program"
-                );
+                assert_eq!(std::fs::read_to_string(dir.join("bin/web")).unwrap(), "program");
             }
         }
     }
@@ -268,35 +232,13 @@ fn decoder(layer: &[u8], kind: i32) -> Box<dyn std::io::Read + '_> {
 #[test]
 fn unexpected_entries_are_rejected() {
     let fixture = Fixture::new();
-    let kind = |kind: u8| {
-        Tar::new()
-            .with("x", EntryType::new(kind), b"", |_| {})
-            .build()
-    };
+    let kind = |kind: u8| Tar::new().with("x", EntryType::new(kind), b"", |_| {}).build();
     for (layer, expected) in [
         (kind(b'S'), "sparse"),
         (kind(b'V'), "unsupported type `V`"),
-        (
-            Tar::new()
-                .pax(&[("GNU.sparse.major", b"1")])
-                .file("x", "")
-                .build(),
-            "sparse",
-        ),
-        (
-            Tar::new()
-                .pax(&[("uid", b"4294967295")])
-                .file("x", "")
-                .build(),
-            "uid 4294967295",
-        ),
-        (
-            Tar::new()
-                .pax(&[("size", b"18446744073709551615")])
-                .file("x", "")
-                .build(),
-            "truncated",
-        ),
+        (Tar::new().pax(&[("GNU.sparse.major", b"1")]).file("x", "").build(), "sparse"),
+        (Tar::new().pax(&[("uid", b"4294967295")]).file("x", "").build(), "uid 4294967295"),
+        (Tar::new().pax(&[("size", b"18446744073709551615")]).file("x", "").build(), "truncated"),
     ] {
         let sentence = refused(&fixture, &layout("web", &[&layer]));
         assert!(sentence.contains(expected), "{expected}: {sentence}");

@@ -8,12 +8,7 @@ use crate::archives::{Tar, gzip, layout, zstd};
 use failure::chain;
 
 fn rootfs() -> Vec<u8> {
-    Tar::new()
-        .dir("./")
-        .dir("./bin/")
-        .file("./bin/sh", "shell")
-        .symlink("./sh", "bin/sh")
-        .build()
+    Tar::new().dir("./").dir("./bin/").file("./bin/sh", "shell").symlink("./sh", "bin/sh").build()
 }
 
 fn import(fixture: &Fixture, archive: &[u8], name: &str) -> Result<image::ImageId, Error> {
@@ -88,11 +83,7 @@ fn incomplete_root_file_systems_are_rejected() {
     ];
     for (archive, expected) in table {
         let error = import(&fixture, &archive, "base").unwrap_err();
-        assert!(
-            chain(&error).contains(expected),
-            "{expected}: {}",
-            chain(&error)
-        );
+        assert!(chain(&error).contains(expected), "{expected}: {}", chain(&error));
         assert_eq!(fixture.paths(), before);
     }
     let digest = image::Digest::of(b"");

@@ -20,9 +20,7 @@ fn unpack_stored(fixture: &Fixture, layer: &[u8], stored: &[u8]) -> PathBuf {
     let mut archive = Layout::default();
     let manifest = archive.manifest(&config(&[layer]), &[("", stored.to_vec())]);
     archive.named("web", manifest);
-    let loaded = fixture
-        .load(&archive.build())
-        .unwrap_or_else(|e| panic!("{}", chain(&e)));
+    let loaded = fixture.load(&archive.build()).unwrap_or_else(|e| panic!("{}", chain(&e)));
     fixture.store.layers(&loaded[0].id).unwrap().remove(0)
 }
 
@@ -62,15 +60,8 @@ fn modes_times_and_links_are_restored() {
     let target = std::fs::read_link(dir.join("outside")).unwrap();
     assert_eq!(target, PathBuf::from("../../../../x"));
     assert!(at("pipe").file_type().is_fifo());
-    assert_eq!(
-        (at(&long).mtime(), at(&long).mtime_nsec()),
-        (12, 250_000_000)
-    );
-    assert_eq!(
-        at(&deep).mode() & 0o7777,
-        0o755,
-        "a directory the archive does not list"
-    );
+    assert_eq!((at(&long).mtime(), at(&long).mtime_nsec()), (12, 250_000_000));
+    assert_eq!(at(&deep).mode() & 0o7777, 0o755, "a directory the archive does not list");
 }
 
 #[test]
@@ -125,21 +116,12 @@ fn owners_devices_and_capabilities_are_restored() {
 #[test]
 fn attributes_of_other_systems_are_ignored() {
     let fixture = Fixture::new();
-    let note: &[(&str, &[u8])] = &[
-        ("SCHILY.xattr.com.apple.provenance", b"x"),
-        ("SCHILY.xattr.user.note", b"y"),
-    ];
-    let layer = Tar::new()
-        .pax(note)
-        .file("file", "content")
-        .pax(note)
-        .symlink("link", "file")
-        .build();
+    let note: &[(&str, &[u8])] =
+        &[("SCHILY.xattr.com.apple.provenance", b"x"), ("SCHILY.xattr.user.note", b"y")];
+    let layer =
+        Tar::new().pax(note).file("file", "content").pax(note).symlink("link", "file").build();
     let dir = unpack(&fixture, &layer);
-    assert_eq!(
-        std::fs::read_to_string(dir.join("link")).unwrap(),
-        "content"
-    );
+    assert_eq!(std::fs::read_to_string(dir.join("link")).unwrap(), "content");
 }
 
 #[test]
@@ -223,13 +205,7 @@ fn digests_cover_data_after_the_end_of_the_archive() {
     let tar = Tar::new().file("file", "data").build();
     let without_end = tar[..1024].to_vec();
     let with_junk = [&tar[..], b"junk"].concat();
-    for plain in [
-        &without_end,
-        &with_junk,
-        &tar.repeat(2),
-        &Vec::new(),
-        &vec![0; 1024],
-    ] {
+    for plain in [&without_end, &with_junk, &tar.repeat(2), &Vec::new(), &vec![0; 1024]] {
         let (first, second) = plain.split_at(plain.len() / 2);
         let members = [gzip(first), gzip(second), vec![0; 100], b"junk".to_vec()].concat();
         for stored in [plain, &members, &zstd(plain), &bzip2(plain)] {
@@ -244,15 +220,10 @@ fn digests_cover_data_after_the_end_of_the_archive() {
 #[test]
 fn layers_and_archives_may_be_compressed_with_xz_or_bzip2() {
     let mut tar = Vec::new();
-    lzma_rust2::XzReader::new(XZ, false)
-        .read_to_end(&mut tar)
-        .unwrap();
+    lzma_rust2::XzReader::new(XZ, false).read_to_end(&mut tar).unwrap();
     let fixture = Fixture::new();
     let dir = unpack_stored(&fixture, &tar, XZ);
-    assert_eq!(
-        std::fs::read_to_string(dir.join("bin/web")).unwrap(),
-        "program"
-    );
+    assert_eq!(std::fs::read_to_string(dir.join("bin/web")).unwrap(), "program");
     fixture.load(&bzip2(&layout("packed", &[&tar]))).unwrap();
     assert!(fixture.store.resolve("packed").is_ok());
 }

@@ -18,19 +18,14 @@ fn app() -> Vec<u8> {
 }
 
 fn names(loaded: &[Loaded]) -> Vec<Vec<String>> {
-    loaded
-        .iter()
-        .map(|image| image.names.iter().map(ToString::to_string).collect())
-        .collect()
+    loaded.iter().map(|image| image.names.iter().map(ToString::to_string).collect()).collect()
 }
 
 /// The first file found under `path` in an image's layers, top-most first.
 fn read(fixture: &Fixture, name: &str, path: &str) -> String {
     let id = fixture.store.resolve(name).unwrap();
     let layers = fixture.store.layers(&id).unwrap();
-    let found = layers
-        .iter()
-        .find_map(|dir| std::fs::read_to_string(dir.join(path)).ok());
+    let found = layers.iter().find_map(|dir| std::fs::read_to_string(dir.join(path)).ok());
     found.unwrap_or_else(|| panic!("{path} is in none of {layers:?}"))
 }
 
@@ -42,11 +37,7 @@ fn a_layout_loads_with_layers_of_every_compression() {
     let mut archive = Layout::default();
     let manifest = archive.manifest(
         &config(&[&base, &app, &top]),
-        &[
-            ("", base.clone()),
-            ("+gzip", gzip(&app)),
-            ("+zstd", zstd(&top)),
-        ],
+        &[("", base.clone()), ("+gzip", gzip(&app)), ("+zstd", zstd(&top))],
     );
     let digest = manifest["digest"].as_str().unwrap().to_owned();
     archive.named("docker.io/library/web:1", manifest);
@@ -56,10 +47,7 @@ fn a_layout_loads_with_layers_of_every_compression() {
         assert_eq!(names(&loaded), [["web:1"]]);
     }
     assert_eq!(read(&fixture, "web:1", "etc/base"), "changed");
-    assert_eq!(
-        read(&fixture, &format!("web@{digest}"), "bin/web"),
-        "program"
-    );
+    assert_eq!(read(&fixture, &format!("web@{digest}"), "bin/web"), "program");
     assert_eq!(fixture.store.list().len(), 1);
 
     let details = fixture.store.inspect("web:1").unwrap();
@@ -90,16 +78,12 @@ fn docker_save_archives_load_in_the_old_form_and_the_new() {
     let config = format!("blobs/sha256/{}", Digest::of(config.as_bytes()).hex());
     let layers = [&base, &app].map(|layer| format!("blobs/sha256/{}", Digest::of(layer).hex()));
     let saved = json!([{"Config": config, "RepoTags": ["web:3"], "Layers": layers}]);
-    new.extra
-        .push(("manifest.json".to_owned(), saved.to_string().into_bytes()));
+    new.extra.push(("manifest.json".to_owned(), saved.to_string().into_bytes()));
     let second = fixture.load(&new.build()).unwrap();
     assert_eq!(names(&second), [["web:3"]]);
     let listed = fixture.store.list().into_iter();
     let mut listed = listed.filter(|image| image.id == second[0].id);
-    assert!(
-        !listed.next().unwrap().digests.is_empty(),
-        "it has a manifest"
-    );
+    assert!(!listed.next().unwrap().digests.is_empty(), "it has a manifest");
 }
 
 #[test]
@@ -122,17 +106,9 @@ fn an_index_gives_the_image_of_this_platform() {
     let index = archive.blob(INDEX, index.to_string().into_bytes());
     let index_digest = index["digest"].as_str().unwrap().to_owned();
     archive.named("web", index);
-    assert_eq!(
-        names(&fixture.load(&archive.build()).unwrap()),
-        [["web:latest"]]
-    );
+    assert_eq!(names(&fixture.load(&archive.build()).unwrap()), [["web:latest"]]);
     assert_eq!(read(&fixture, "web", "etc/base"), "base");
-    assert!(
-        fixture
-            .store
-            .resolve(&format!("other@{index_digest}"))
-            .is_ok()
-    );
+    assert!(fixture.store.resolve(&format!("other@{index_digest}")).is_ok());
 }
 
 #[test]
@@ -184,11 +160,7 @@ fn shared_layers_are_stored_once() {
     };
     fixture.store.load(&two[..], &mut note).unwrap();
     assert_eq!(present, [Digest::of(&base)]);
-    let layers = || {
-        std::fs::read_dir(fixture.dir.path().join("store/layers"))
-            .unwrap()
-            .count()
-    };
+    let layers = || std::fs::read_dir(fixture.dir.path().join("store/layers")).unwrap().count();
     assert_eq!(layers(), 2);
     fixture.store.remove("one", false, &|_| false).unwrap();
     assert_eq!(read(&fixture, "two", "etc/base"), "base");
@@ -269,11 +241,7 @@ fn names_move_to_the_latest_image() {
     let second = fixture.load(&layout("web", &[&app()])).unwrap();
     assert_ne!(first[0].id, second[0].id);
     assert_eq!(fixture.store.resolve("web").unwrap(), second[0].id);
-    assert_eq!(
-        fixture.store.list().len(),
-        2,
-        "the first one stays, without a name"
-    );
+    assert_eq!(fixture.store.list().len(), 2, "the first one stays, without a name");
     let mut both = Layout::default();
     both.image("x", &[&base()]);
     both.image("x", &[&app()]);
@@ -316,11 +284,9 @@ fn other_media_types_are_refused_by_name() {
         archive.named("text", blob);
         archive.build()
     };
-    for (archive, media_type) in [
-        (encrypted, "tar+gzip+encrypted"),
-        (chart, "helm.config"),
-        (artifact, "text/plain"),
-    ] {
+    for (archive, media_type) in
+        [(encrypted, "tar+gzip+encrypted"), (chart, "helm.config"), (artifact, "text/plain")]
+    {
         let error = fixture.load(&archive).unwrap_err();
         assert!(matches!(error, Error::Manifest(_)), "{error:?}");
         assert!(error.to_string().contains(media_type), "{error}");

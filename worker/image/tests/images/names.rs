@@ -12,13 +12,9 @@ fn import_many(fixture: &Fixture, count: u64) -> Vec<ImageId> {
     let archive = Tar::new().file("x", "").build();
     (0..count)
         .map(|n| {
-            let changes = ImportChanges {
-                created: Timestamp::from_secs(n),
-                ..ImportChanges::default()
-            };
-            let import = fixture
-                .store
-                .import(&archive[..], None, changes, &mut |_| {});
+            let changes =
+                ImportChanges { created: Timestamp::from_secs(n), ..ImportChanges::default() };
+            let import = fixture.store.import(&archive[..], None, changes, &mut |_| {});
             import.unwrap()
         })
         .collect()
@@ -44,10 +40,7 @@ fn ids_are_found_by_unique_prefixes() {
         assert_eq!(fixture.store.resolve(&id.short()).unwrap(), *id);
         let short = fixture.store.resolve(&format!("sha256:{}", id.short()));
         assert_eq!(short.unwrap(), *id);
-        let same = ids
-            .iter()
-            .filter(|other| other.0.hex()[..1] == hex[..1])
-            .count();
+        let same = ids.iter().filter(|other| other.0.hex()[..1] == hex[..1]).count();
         match fixture.store.resolve(&hex[..1]) {
             Ok(found) => assert_eq!((found, same), (*id, 1)),
             Err(Error::AmbiguousPrefix { matches, .. }) => {
@@ -73,10 +66,7 @@ fn names_take_precedence_over_id_prefixes() {
     let fixture = Fixture::new();
     let ids = import_many(&fixture, 2);
     let digits = ids[0].0.hex()[..8].to_owned();
-    fixture
-        .store
-        .tag(&ids[1].to_string(), reference(&digits))
-        .unwrap();
+    fixture.store.tag(&ids[1].to_string(), reference(&digits)).unwrap();
     assert_eq!(fixture.store.resolve(&digits).unwrap(), ids[1]);
 }
 
@@ -107,15 +97,9 @@ fn removing_a_name_removes_the_image_with_the_last() {
     let removed = fixture.store.remove("web:1", false, USED).unwrap();
     assert_eq!(removed.untagged, [reference("web:1")]);
     assert!(removed.deleted.is_empty());
-    let error = fixture
-        .store
-        .remove(&id.short(), false, UNUSED)
-        .unwrap_err();
+    let error = fixture.store.remove(&id.short(), false, UNUSED).unwrap_err();
     assert!(matches!(error, Error::SeveralNames { .. }), "{error:?}");
-    assert!(
-        error.to_string().contains("(web:latest, team/web:latest)"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("(web:latest, team/web:latest)"), "{error}");
     fixture.store.remove("team/web", false, UNUSED).unwrap();
     let removed = fixture.store.remove("web", false, UNUSED).unwrap();
     assert_eq!(removed.deleted, [id]);
@@ -127,11 +111,7 @@ fn an_image_in_use_keeps_its_layers() {
     let fixture = Fixture::new();
     let id = import_many(&fixture, 1)[0];
     fixture.store.tag(&id.short(), reference("web")).unwrap();
-    for (name, force) in [
-        ("web".to_owned(), false),
-        (id.short(), false),
-        (id.short(), true),
-    ] {
+    for (name, force) in [("web".to_owned(), false), (id.short(), false), (id.short(), true)] {
         let error = fixture.store.remove(&name, force, USED).unwrap_err();
         let expected = format!("the image {name} is in use by a container");
         assert_eq!(error.to_string(), expected);
@@ -167,10 +147,7 @@ fn digests_match_under_every_name() {
     }
     let other = image::Digest::of(b"other");
     // The tag beside a digest does not count.
-    assert_eq!(
-        fixture.store.find(&reference(&format!("web:1@{other}"))),
-        None
-    );
+    assert_eq!(fixture.store.find(&reference(&format!("web:1@{other}"))), None);
 }
 
 #[test]

@@ -13,22 +13,10 @@ fn paths_that_cannot_be_created_are_refused() {
             Tar::new().pax(&[("path", deep.as_bytes())]).file("x", ""),
             "lies more than 256 directories deep",
         ),
+        (Tar::new().pax(&[("path", b"a\0b")]).file("x", ""), "has a NUL byte in its path"),
+        (Tar::new().symlink("a", "b").symlink("b", "a").file("a/x", ""), "below a loop of links"),
         (
-            Tar::new().pax(&[("path", b"a\0b")]).file("x", ""),
-            "has a NUL byte in its path",
-        ),
-        (
-            Tar::new()
-                .symlink("a", "b")
-                .symlink("b", "a")
-                .file("a/x", ""),
-            "below a loop of links",
-        ),
-        (
-            Tar::new()
-                .pax(&[("linkpath", deep.as_bytes())])
-                .symlink("a", "")
-                .file("a/x", ""),
+            Tar::new().pax(&[("linkpath", deep.as_bytes())]).symlink("a", "").file("a/x", ""),
             "lies more than 256 directories deep",
         ),
     ];
@@ -39,9 +27,7 @@ fn paths_that_cannot_be_created_are_refused() {
 #[test]
 fn absolute_and_parent_paths_stay_in_the_layer() {
     let fixture = Fixture::new();
-    fixture
-        .load(&layout("first", &[&Tar::new().file("web", "").build()]))
-        .unwrap();
+    fixture.load(&layout("first", &[&Tar::new().file("web", "").build()])).unwrap();
     let outside = fixture.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("secret"), "untouched").unwrap();
@@ -53,18 +39,9 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
         (Tar::new().file("a/../../x", ""), "x"),
         (Tar::new().file("/x", ""), "x"),
         (Tar::new().pax(&[("path", b"../../x")]).file("y", ""), "x"),
-        (
-            Tar::new().symlink("out", "../../..").file("out/x/y", ""),
-            "x/y",
-        ),
+        (Tar::new().symlink("out", "../../..").file("out/x/y", ""), "x/y"),
         (Tar::new().symlink("self", ".").file("self/x", ""), "x"),
-        (
-            Tar::new()
-                .symlink("a", "/b")
-                .symlink("b", "../c")
-                .file("a/x", ""),
-            "c/x",
-        ),
+        (Tar::new().symlink("a", "/b").symlink("b", "../c").file("a/x", ""), "c/x"),
         (out().file("out/secret", "stolen"), &inside),
         (out().dir("out/secret/"), &inside),
         (out().symlink("out/secret", "/etc/passwd"), &inside),
@@ -106,35 +83,16 @@ fn hard_links_to_the_outside_are_refused() {
     let missing = "`got` of the layer";
     let table = vec![
         (Tar::new().hardlink("got", "/etc/passwd"), missing),
-        (
-            Tar::new().hardlink("got", "../../repositories.json"),
-            missing,
-        ),
-        (
-            Tar::new().symlink("out", to).hardlink("got", "out/secret"),
-            missing,
-        ),
-        (
-            Tar::new().hardlink("got", "later").file("later", ""),
-            missing,
-        ),
+        (Tar::new().hardlink("got", "../../repositories.json"), missing),
+        (Tar::new().symlink("out", to).hardlink("got", "out/secret"), missing),
+        (Tar::new().hardlink("got", "later").file("later", ""), missing),
         (Tar::new().hardlink("got", "./"), missing),
-        (
-            Tar::new().dir("d/").hardlink("got", "d"),
-            "is a hard link to a directory",
-        ),
+        (Tar::new().dir("d/").hardlink("got", "d"), "is a hard link to a directory"),
     ];
     refuse_layers(&fixture, table);
     // A link that replaces a directory is not followed. Links to the outside are allowed.
-    let layer = Tar::new()
-        .dir("d/")
-        .file("d/x", "")
-        .symlink("d", to)
-        .symlink("e", "d/secret");
+    let layer = Tar::new().dir("d/").file("d/x", "").symlink("d", to).symlink("e", "d/secret");
     fixture.load(&layout("web", &[&layer.build()])).unwrap();
-    assert_eq!(
-        std::fs::read_to_string(outside.join("secret")).unwrap(),
-        "untouched"
-    );
+    assert_eq!(std::fs::read_to_string(outside.join("secret")).unwrap(), "untouched");
     assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 1);
 }

@@ -23,10 +23,8 @@ impl Overlay {
                 rustix::fs::open(dir, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).unwrap()
             })
             .collect();
-        let lower: Vec<String> = layers
-            .iter()
-            .map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd()))
-            .collect();
+        let lower: Vec<String> =
+            layers.iter().map(|fd| format!("/proc/self/fd/{}", fd.as_raw_fd())).collect();
         let mount = || -> rustix::io::Result<OwnedFd> {
             let fs = rustix::mount::fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
             rustix::mount::fsconfig_set_string(&fs, "lowerdir", lower.join(":"))?;
@@ -108,11 +106,7 @@ fn whiteouts_hide_lower_layers_only() {
         h.set_device_minor(0).unwrap();
     };
     let table: Vec<(&str, Tar, &[&str])> = vec![
-        (
-            "a file",
-            Tar::new().file("a/.wh.1", ""),
-            &["a/", "a/2", "b/", "b/1", "c"],
-        ),
+        ("a file", Tar::new().file("a/.wh.1", ""), &["a/", "a/2", "b/", "b/1", "c"]),
         ("a tree", Tar::new().file(".wh.a", ""), &["b/", "b/1", "c"]),
         (
             "a file below a link",
@@ -131,10 +125,7 @@ fn whiteouts_hide_lower_layers_only() {
         ),
         (
             "bookkeeping of AUFS",
-            Tar::new()
-                .file(".wh..wh.aufs", "")
-                .dir(".wh..wh.plnk/")
-                .file(".wh..wh.plnk/1.2", ""),
+            Tar::new().file(".wh..wh.aufs", "").dir(".wh..wh.plnk/").file(".wh..wh.plnk/1.2", ""),
             &["a/", "a/1", "a/2", "b/", "b/1", "c"],
         ),
         (
@@ -155,26 +146,10 @@ fn whiteouts_hide_lower_layers_only() {
 fn whiteouts_do_not_hide_files_of_their_own_layer() {
     let replaced: &[&str] = &["a/", "a/3", "b/", "b/1", "c"];
     let table = vec![
-        (
-            "marked before",
-            Tar::new().file("a/.wh..wh..opq", "").file("a/3", ""),
-            replaced,
-        ),
-        (
-            "marked after",
-            Tar::new().file("a/3", "").file("a/.wh..wh..opq", ""),
-            replaced,
-        ),
-        (
-            "whiteout before",
-            Tar::new().file(".wh.a", "").dir("a/").file("a/3", ""),
-            replaced,
-        ),
-        (
-            "whiteout after",
-            Tar::new().dir("a/").file("a/3", "").file(".wh.a", ""),
-            replaced,
-        ),
+        ("marked before", Tar::new().file("a/.wh..wh..opq", "").file("a/3", ""), replaced),
+        ("marked after", Tar::new().file("a/3", "").file("a/.wh..wh..opq", ""), replaced),
+        ("whiteout before", Tar::new().file(".wh.a", "").dir("a/").file("a/3", ""), replaced),
+        ("whiteout after", Tar::new().dir("a/").file("a/3", "").file(".wh.a", ""), replaced),
         (
             "whiteout before, directory not listed",
             Tar::new().file(".wh.a", "").file("a/3", ""),
@@ -182,11 +157,7 @@ fn whiteouts_do_not_hide_files_of_their_own_layer() {
         ),
         (
             "files, before and after",
-            Tar::new()
-                .file(".wh.c", "")
-                .file("c", "new")
-                .file("a/1", "")
-                .file("a/.wh.1", ""),
+            Tar::new().file(".wh.c", "").file("c", "new").file("a/1", "").file("a/.wh.1", ""),
             &["a/", "a/1", "a/2", "b/", "b/1", "c"],
         ),
     ];

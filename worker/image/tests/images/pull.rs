@@ -36,27 +36,18 @@ impl Remote {
             ],
         });
         Self {
-            documents: Documents {
-                manifests: vec![manifest.to_string().into_bytes()],
-                config,
-            },
+            documents: Documents { manifests: vec![manifest.to_string().into_bytes()], config },
             layers,
         }
     }
 
     fn pull(&self, fixture: &Fixture) -> Pull {
         let name = "web:1".parse().unwrap();
-        fixture
-            .store
-            .pull(self.documents.clone(), Some(&name))
-            .unwrap()
+        fixture.store.pull(self.documents.clone(), Some(&name)).unwrap()
     }
 
     fn bytes(&self, layer: &MissingLayer) -> &[u8] {
-        let found = self
-            .layers
-            .iter()
-            .find(|bytes| Digest::of(bytes) == layer.descriptor.digest);
+        let found = self.layers.iter().find(|bytes| Digest::of(bytes) == layer.descriptor.digest);
         found.unwrap()
     }
 
@@ -106,10 +97,7 @@ fn an_interrupted_pull_continues_after_a_restart() {
     let Fixture { store, dir } = fixture;
     drop((pull, store));
     let store = image::ImageStore::open(&dir.path().join("store"), image::Options::default());
-    let fixture = Fixture {
-        store: store.unwrap(),
-        dir,
-    };
+    let fixture = Fixture { store: store.unwrap(), dir };
     assert!(fixture.store.list().is_empty());
     let pull = remote.pull(&fixture);
     assert_eq!(pull.missing(), layers[..1]);
@@ -127,9 +115,7 @@ fn invalid_images_leave_no_files() {
     remote.receive(&pull, &layers[0]).unwrap();
     // The other layer is a valid archive, but not the one in the manifest.
     let other = remote.bytes(&layers[0]);
-    let error = pull
-        .receive(&layers[1], true, other, &mut |_| {})
-        .unwrap_err();
+    let error = pull.receive(&layers[1], true, other, &mut |_| {}).unwrap_err();
     assert!(chain(&error).contains("wrong"), "{}", chain(&error));
     let error = pull.receive(&layers[1], false, other, &mut |_| {});
     assert!(matches!(error, Err(Error::DigestMismatch { .. })));
@@ -144,9 +130,7 @@ fn documents_must_belong_together() {
     let (mut other_config, mut further) = (remote.documents.clone(), remote.documents);
     other_config.config = b"{}".to_vec();
     // With its digest, the image would pass for another one, which may be signed.
-    further
-        .manifests
-        .push(b"the manifest of another image".to_vec());
+    further.manifests.push(b"the manifest of another image".to_vec());
     for documents in [other_config, further] {
         let error = fixture.store.pull(documents, None).map(drop).unwrap_err();
         assert!(matches!(error, Error::Inconsistent { .. }), "{error:?}");
@@ -166,10 +150,7 @@ fn the_longest_unused_images_are_removed_first() {
             let now = Duration::from_nanos(types::Timestamp::now().0);
             SystemTime::UNIX_EPOCH + now - Duration::from_secs(days * 24 * 3600)
         };
-        std::fs::File::open(path)
-            .unwrap()
-            .set_modified(used)
-            .unwrap();
+        std::fs::File::open(path).unwrap().set_modified(used).unwrap();
         id
     };
     let ids = [load("a", 9), load("b", 8), load("c", 7), load("d", 0)];
@@ -178,27 +159,15 @@ fn the_longest_unused_images_are_removed_first() {
         let day = Duration::from_secs(24 * 3600);
         let unused = fixture.store.unused_for(day);
         let unused: Vec<_> = unused.iter().map(|image| image.id).collect();
-        fixture
-            .store
-            .reclaim(&unused, &|id| *id == ids[0], &is_enough)
-            .unwrap();
+        fixture.store.reclaim(&unused, &|id| *id == ids[0], &is_enough).unwrap();
         let mut left: Vec<_> = fixture.store.list().iter().map(|image| image.id).collect();
         left.sort_by_key(|id| ids.iter().position(|other| other == id));
         left
     };
-    assert_eq!(
-        reclaim(3),
-        [ids[0], ids[2], ids[3]],
-        "the first one is in use"
-    );
+    assert_eq!(reclaim(3), [ids[0], ids[2], ids[3]], "the first one is in use");
     assert_eq!(reclaim(0), [ids[0], ids[3]], "the last one was used today");
     fixture.store.touch(&ids[0]);
-    assert!(
-        fixture
-            .store
-            .unused_for(Duration::from_secs(24 * 3600))
-            .is_empty()
-    );
+    assert!(fixture.store.unused_for(Duration::from_secs(24 * 3600)).is_empty());
 }
 
 /// Receives the image as from another node, which has its layers in other archives. Returns its pinned
@@ -206,16 +175,12 @@ fn the_longest_unused_images_are_removed_first() {
 fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
     let digest = Digest::of(&remote.documents.manifests[0]);
     let name: image::Reference = format!("web@{digest}").parse().unwrap();
-    let pull = fixture
-        .store
-        .pull(remote.documents.clone(), Some(&name))
-        .unwrap();
+    let pull = fixture.store.pull(remote.documents.clone(), Some(&name)).unwrap();
     for layer in pull.missing() {
         let mut plain = Vec::new();
         let mut archive = image::decompress(remote.bytes(&layer)).unwrap();
         archive.read_to_end(&mut plain).unwrap();
-        pull.receive(&layer, false, &plain[..], &mut |_| {})
-            .unwrap();
+        pull.receive(&layer, false, &plain[..], &mut |_| {}).unwrap();
     }
     pull.finish().unwrap();
     name
@@ -229,9 +194,7 @@ fn exact_archives_keep_digests_and_signatures() {
     let signature = types::trust::Signature::default();
     old.store.add_signature(&id, signature).unwrap();
     let mut archive = Vec::new();
-    old.store
-        .save_exact(std::slice::from_ref(&name), &mut archive)
-        .unwrap();
+    old.store.save_exact(std::slice::from_ref(&name), &mut archive).unwrap();
     new.load(&archive).unwrap();
     assert_eq!(new.store.find(&name), Some(id));
     assert_eq!(new.store.signed(&id), old.store.signed(&id));
@@ -245,17 +208,11 @@ fn copies_get_the_tag_of_a_task_only_once() {
     let pinned = format!("web:1@{}", name.digest().unwrap()).parse().unwrap();
     assert!(fixture.store.resolve("web:1").is_err());
     fixture.store.tag_copy(&pinned).unwrap();
-    assert_eq!(
-        fixture.store.resolve("web:1").ok(),
-        fixture.store.find(&name)
-    );
+    assert_eq!(fixture.store.resolve("web:1").ok(), fixture.store.find(&name));
 
     let files = Tar::new().file("newer", "program").build();
     let (tag, changes) = ("web:1".parse().ok(), image::ImportChanges::default());
-    let newer = fixture
-        .store
-        .import(&files[..], tag, changes, &mut |_| {})
-        .unwrap();
+    let newer = fixture.store.import(&files[..], tag, changes, &mut |_| {}).unwrap();
     fixture.store.tag_copy(&pinned).unwrap();
     assert_eq!(fixture.store.resolve("web:1").unwrap(), newer);
 }

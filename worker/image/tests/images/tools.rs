@@ -95,13 +95,9 @@ fn load(what: &str, archive: &[u8]) -> Vec<String> {
     let line = |image: &image::Loaded| {
         let names: Vec<_> = image.names.iter().map(ToString::to_string).collect();
         let layers = fixture.store.layers(&image.id).unwrap();
-        let files = layers
-            .iter()
-            .rev()
-            .flat_map(|dir| std::fs::read_dir(dir).unwrap());
-        let files: Vec<_> = files
-            .map(|file| file.unwrap().file_name().into_string().unwrap())
-            .collect();
+        let files = layers.iter().rev().flat_map(|dir| std::fs::read_dir(dir).unwrap());
+        let files: Vec<_> =
+            files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
         format!("{} {}", names.join(","), files.join(","))
     };
     loaded.iter().map(line).collect()
@@ -162,10 +158,7 @@ fn archives_of_other_tools_load() {
     let archive = files_only(&named("ko.local/web:1"), config, layer, gzip);
     assert_eq!(load("ko", &archive), ["ko.local/web:1 a,b"]);
 
-    let (config, layer) = (
-        |hex: &str| format!("{hex}.json"),
-        |hex: &str| format!("{hex}.tar"),
-    );
+    let (config, layer) = (|hex: &str| format!("{hex}.json"), |hex: &str| format!("{hex}.tar"));
     let archive = files_only(&named("localhost/web:1"), config, layer, plain);
     assert_eq!(load("podman", &archive), ["localhost/web:1 a,b"]);
     let archive = files_only(&[(&web, json!([]))], config, layer, plain);
@@ -225,10 +218,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     assert_eq!(skipped(&docker_25(&images, layout)), [id]);
 
     let mut layout = Layout::default();
-    let (usable, listed) = (
-        web.add_to(&mut layout, false),
-        db.add_to(&mut layout, false),
-    );
+    let (usable, listed) = (web.add_to(&mut layout, false), db.add_to(&mut layout, false));
     layout.index.extend([usable, listed.clone()]);
     let digest = listed["digest"].as_str().unwrap();
     assert_eq!(skipped(&layout.build()), [digest]);

@@ -13,10 +13,7 @@ const CHUNKS_MAX: usize = 8;
 #[must_use]
 pub fn channel() -> (mpsc::Sender<io::Result<Bytes>>, ChunkReader) {
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-    let reader = ChunkReader {
-        chunks,
-        chunk: Bytes::new(),
-    };
+    let reader = ChunkReader { chunks, chunk: Bytes::new() };
     (sender, reader)
 }
 

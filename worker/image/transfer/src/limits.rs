@@ -14,10 +14,7 @@ pub(crate) struct Limits<K> {
 impl<K: Clone + Ord> Limits<K> {
     /// Creates `max` permits for each key.
     pub(crate) fn new(max: usize) -> Self {
-        Self {
-            max,
-            used: Mutex::default(),
-        }
+        Self { max, used: Mutex::default() }
     }
 
     /// Waits for a permit of this key.
@@ -27,9 +24,7 @@ impl<K: Clone + Ord> Limits<K> {
             // Only this list refers to unused ones.
             used.retain(|_, permits| Arc::strong_count(permits) > 1);
             let permits = used.entry(key.clone());
-            permits
-                .or_insert_with(|| Arc::new(Semaphore::new(self.max)))
-                .clone()
+            permits.or_insert_with(|| Arc::new(Semaphore::new(self.max))).clone()
         };
         let permit = permits.acquire_owned().await;
         permit.expect("the semaphores are never closed")

@@ -53,20 +53,15 @@ impl PullError {
         if nodes.is_empty() || !matches!(self, Self::Registry(_)) {
             return self;
         }
-        Self::Lost {
-            name: name.to_string(),
-            nodes,
-            source: Box::new(self),
-        }
+        Self::Lost { name: name.to_string(), nodes, source: Box::new(self) }
     }
 
     /// Whether the source sent something else than the layer.
     pub(crate) fn is_wrong_content(&self) -> bool {
         match self {
-            Self::Image { source, .. } => !matches!(
-                source,
-                image::Error::Store { .. } | image::Error::NoSpace { .. }
-            ),
+            Self::Image { source, .. } => {
+                !matches!(source, image::Error::Store { .. } | image::Error::NoSpace { .. })
+            }
             Self::Registry(_)
             | Self::NoPlugin { .. }
             | Self::Stalled

@@ -130,9 +130,7 @@ impl ImagePuller {
         let described = images.iter().take(NODE_IMAGES_MAX).map(node_image);
         let described: Vec<NodeImage> = described.collect();
         let positions = sources.removable(task, &described).await.into_iter();
-        positions
-            .filter_map(|position| Some(images.get(position)?.id))
-            .collect()
+        positions.filter_map(|position| Some(images.get(position)?.id)).collect()
     }
 
     /// Makes sure that the node has the image of a task. A pinned image is only downloaded if it is
@@ -163,9 +161,7 @@ impl ImagePuller {
                     true => name.domain().to_owned(),
                     false => name.canonical(),
                 };
-                self.shared
-                    .unavailable()
-                    .insert(unavailable, Instant::now());
+                self.shared.unavailable().insert(unavailable, Instant::now());
                 Ok(())
             }
             result => result.map(drop),
@@ -200,14 +196,9 @@ impl ImagePuller {
         let name = name.clone().with_default_tag();
         let _pull = self.shared.pulls.acquire(&name).await;
         let image = self.shared.registry.resolve(&name, credentials).await?;
-        let id = self
-            .pull_from_registry(&name, image, credentials, progress)
-            .await?;
+        let id = self.pull_from_registry(&name, image, credentials, progress).await?;
         // Fetches a signature while the user's login is known. The use of the image reports a problem.
-        drop(
-            self.verify_local(&name.to_string(), id, None, credentials)
-                .await,
-        );
+        drop(self.verify_local(&name.to_string(), id, None, credentials).await);
         Ok(id)
     }
 
@@ -230,18 +221,14 @@ impl ImagePuller {
                         failed.insert(id);
                     }
                 },
-                ImageSource::Registry {
-                    credentials,
-                    lost_on,
-                } => {
+                ImageSource::Registry { credentials, lost_on } => {
                     let credentials =
                         credentials.and_then(|json| serde_json::from_slice(&json).ok());
                     let credentials = credentials.as_ref();
                     let pulled = async {
                         let image = self.resolve(name, credentials, is_here).await?;
                         let progress = Arc::new(|_| {});
-                        self.pull_from_registry(name, image, credentials, progress)
-                            .await
+                        self.pull_from_registry(name, image, credentials, progress).await
                     };
                     let pulled = pulled.await;
                     if pulled.is_err() {
@@ -278,11 +265,7 @@ impl ImagePuller {
     ) -> Result<ImageId, PullError> {
         let client = &self.shared.registry;
         let documents = documents(client, name, image, credentials).await?;
-        let origin = Origin::Registry {
-            client,
-            name,
-            credentials,
-        };
+        let origin = Origin::Registry { client, name, credentials };
         self.receive(name, documents, &origin, progress).await
     }
 
@@ -293,9 +276,7 @@ impl ImagePuller {
         addr: IpAddr,
     ) -> Result<ImageId, PullError> {
         let failed = |reason: String| PullError::Node { node, reason };
-        let digest = name
-            .digest()
-            .and_then(|digest| digest.parse::<Digest>().ok());
+        let digest = name.digest().and_then(|digest| digest.parse::<Digest>().ok());
         let (Some(image), Some(peers)) = (digest, &self.shared.peers) else {
             return Err(failed("the image has no digest".to_owned()));
         };
@@ -309,8 +290,7 @@ impl ImagePuller {
         let documents = documents.unwrap_or_else(|_| Err(stalled()));
         let documents = documents.map_err(|status| failed(status.message().to_owned()))?;
         let origin = Origin::Node { node, peer, image };
-        self.receive(name, documents, &origin, Arc::new(|_| {}))
-            .await
+        self.receive(name, documents, &origin, Arc::new(|_| {})).await
     }
 
     /// Receives the missing layers of an image, and adds it to the store.
@@ -321,10 +301,7 @@ impl ImagePuller {
         origin: &Origin<'_>,
         progress: OnProgress,
     ) -> Result<ImageId, PullError> {
-        let invalid = |source| PullError::Image {
-            name: name.clone(),
-            source,
-        };
+        let invalid = |source| PullError::Image { name: name.clone(), source };
         let config = Digest::of(&documents.config);
         let (images, tag) = (self.shared.images.clone(), name.clone());
         let pull = blocking(move || images.pull(documents, Some(&tag))).await;
@@ -452,24 +429,13 @@ async fn store_with<T: Send + 'static>(
     drop(chunks);
     let stored = storing.await;
     sent?;
-    stored.map_err(|source| PullError::Image {
-        name: name.clone(),
-        source,
-    })
+    stored.map_err(|source| PullError::Image { name: name.clone(), source })
 }
 
 /// Where the layers of an image come from.
 enum Origin<'a> {
-    Registry {
-        client: &'a Client,
-        name: &'a Reference,
-        credentials: Option<&'a Credentials>,
-    },
-    Node {
-        node: NodeId,
-        peer: Box<Peer>,
-        image: Digest,
-    },
+    Registry { client: &'a Client, name: &'a Reference, credentials: Option<&'a Credentials> },
+    Node { node: NodeId, peer: Box<Peer>, image: Digest },
 }
 
 /// The archive of a layer that is being downloaded.
@@ -489,11 +455,7 @@ impl Origin<'_> {
 
     async fn open(&self, layer: &MissingLayer) -> Result<Archive, PullError> {
         match self {
-            Self::Registry {
-                client,
-                name,
-                credentials,
-            } => {
+            Self::Registry { client, name, credentials } => {
                 let download = client.download(name, &layer.descriptor, *credentials);
                 Ok(Archive::Registry(Box::new(download)))
             }
@@ -557,10 +519,7 @@ impl Archive {
 }
 
 fn of_node(node: NodeId, status: &tonic::Status) -> PullError {
-    PullError::Node {
-        node,
-        reason: status.message().to_owned(),
-    }
+    PullError::Node { node, reason: status.message().to_owned() }
 }
 
 #[cfg(test)]

@@ -83,13 +83,8 @@ impl RegistrySignatures<'_> {
         client.upload_document(&image, EMPTY.1, credentials).await?;
         client.upload_document(&image, bundle, credentials).await?;
         let name = self.by_digest(Digest::of(&manifest));
-        client
-            .put_manifest(&name, OCI_MANIFEST, &manifest, credentials)
-            .await?;
-        if client
-            .referrers(&image, new.digest, credentials, drop)
-            .await?
-        {
+        client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await?;
+        if client.referrers(&image, new.digest, credentials, drop).await? {
             return Ok(());
         }
         let mut entry = json!(describe(OCI_MANIFEST, &manifest));
@@ -106,9 +101,7 @@ impl RegistrySignatures<'_> {
         manifests.push(entry);
         let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
         let (name, index) = (self.tag(image, ""), index.to_string());
-        self.client
-            .put_manifest(&name, OCI_INDEX, index.as_bytes(), self.credentials)
-            .await
+        self.client.put_manifest(&name, OCI_INDEX, index.as_bytes(), self.credentials).await
     }
 
     async fn add_tagged(&self, new: &Verified) -> Result<(), Error> {
@@ -121,9 +114,7 @@ impl RegistrySignatures<'_> {
         let message = new.signature.message.as_bytes();
         let mut layer = describe(SIMPLE_SIGNING, message);
         let value = new.signature.value.clone();
-        layer
-            .annotations
-            .insert(SIGNATURE_ANNOTATION.to_owned(), value);
+        layer.annotations.insert(SIGNATURE_ANNOTATION.to_owned(), value);
         layers.push(layer);
         let diff_ids: Vec<Digest> = layers.iter().map(|layer| layer.digest).collect();
         let rootfs = json!({"type": "layers", "diff_ids": diff_ids});
@@ -138,12 +129,8 @@ impl RegistrySignatures<'_> {
         let manifest = serde_json::to_vec(&manifest).expect("texts and numbers become JSON");
         let name = self.tag(new.digest, ".sig");
         client.upload_document(&name, message, credentials).await?;
-        client
-            .upload_document(&name, config.as_bytes(), credentials)
-            .await?;
-        client
-            .put_manifest(&name, OCI_MANIFEST, &manifest, credentials)
-            .await
+        client.upload_document(&name, config.as_bytes(), credentials).await?;
+        client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await
     }
 
     /// The layers with signatures of cosign 2.
@@ -160,9 +147,7 @@ impl RegistrySignatures<'_> {
             best.sort_by_key(likelihood);
             best.drain(..best.len().saturating_sub(READ_MAX));
         };
-        let listing = self
-            .client
-            .referrers(self.repository, image, self.credentials, &mut add);
+        let listing = self.client.referrers(self.repository, image, self.credentials, &mut add);
         if !listing.await?
             && let Some(index) = self.tagged(image, "").await?
             && let Ok(page) = serde_json::from_slice::<Referrers>(&index)
@@ -185,9 +170,7 @@ impl RegistrySignatures<'_> {
             if !is_bundle && layer.media_type != SIMPLE_SIGNING || layer.size > BYTES_MAX as u64 {
                 continue;
             }
-            let content = self
-                .client
-                .document(self.repository, layer, self.credentials);
+            let content = self.client.document(self.repository, layer, self.credentials);
             let Some(content) = unless_missing(content.await)? else {
                 continue;
             };
@@ -209,9 +192,7 @@ impl RegistrySignatures<'_> {
 
     /// Downloads a manifest or index. `None` if it has been deleted.
     async fn manifest(&self, descriptor: &Descriptor) -> Result<Option<Vec<u8>>, Error> {
-        let bytes = self
-            .client
-            .manifest(self.repository, descriptor, self.credentials);
+        let bytes = self.client.manifest(self.repository, descriptor, self.credentials);
         unless_missing(bytes.await)
     }
 

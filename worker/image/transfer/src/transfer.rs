@@ -66,10 +66,7 @@ impl ImagePermissions {
     /// Allows a node to read an image.
     pub fn allow(&self, node: NodeId, image: Digest) {
         let now = Instant::now();
-        let mut permissions = self
-            .permissions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut permissions = self.permissions.lock().unwrap_or_else(PoisonError::into_inner);
         permissions.retain(|_, since| now.duration_since(*since) < PERMISSION_MAX);
         if permissions.len() < PERMISSIONS_MAX {
             permissions.insert((node, image), now);
@@ -98,10 +95,7 @@ impl ImagePermissions {
     }
 
     fn is_allowed(&self, node: NodeId, image: Digest) -> bool {
-        let permissions = self
-            .permissions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let permissions = self.permissions.lock().unwrap_or_else(PoisonError::into_inner);
         let since = permissions.get(&(node, image));
         since.is_some_and(|since| since.elapsed() < PERMISSION_MAX)
     }
@@ -254,8 +248,7 @@ impl LayerSender {
 }
 
 fn digest(text: &str) -> Result<Digest, Status> {
-    text.parse()
-        .map_err(|error: oci::InvalidDigest| Status::invalid_argument(error.to_string()))
+    text.parse().map_err(|error: oci::InvalidDigest| Status::invalid_argument(error.to_string()))
 }
 
 fn internal(error: impl std::fmt::Display) -> Status {
@@ -271,35 +264,22 @@ pub(crate) struct Peer {
 impl Peer {
     pub(crate) fn new(channel: Channel) -> Self {
         let client = ImageTransferClient::new(channel);
-        Self {
-            client: client.max_decoding_message_size(DOCUMENTS_BYTES_MAX),
-        }
+        Self { client: client.max_decoding_message_size(DOCUMENTS_BYTES_MAX) }
     }
 
     async fn image(&self, image: Digest) -> Result<GetImageResponse, Status> {
         let digest = image.to_string();
-        let response = self
-            .client
-            .clone()
-            .get_image(GetImageRequest { digest })
-            .await?;
+        let response = self.client.clone().get_image(GetImageRequest { digest }).await?;
         Ok(response.into_inner())
     }
 
     pub(crate) async fn signatures(&self, image: Digest) -> Result<Vec<Signature>, Status> {
-        let signatures = self
-            .image(image)
-            .await?
-            .signatures
-            .into_iter()
-            .take(SIGNATURES_MAX);
+        let signatures = self.image(image).await?.signatures.into_iter().take(SIGNATURES_MAX);
         Ok(signatures.filter_map(|it| it.try_into().ok()).collect())
     }
 
     pub(crate) async fn documents(&self, image: Digest) -> Result<Documents, Status> {
-        let GetImageResponse {
-            manifests, config, ..
-        } = self.image(image).await?;
+        let GetImageResponse { manifests, config, .. } = self.image(image).await?;
         if manifests.first().map(|bytes| Digest::of(bytes)) != Some(image) {
             return Err(Status::data_loss("the node returned another image"));
         }
@@ -307,10 +287,8 @@ impl Peer {
     }
 
     pub(crate) async fn layer(&self, image: Digest, layer: Digest) -> Result<LayerStream, Status> {
-        let request = GetLayerRequest {
-            image_digest: image.to_string(),
-            diff_id: layer.to_string(),
-        };
+        let request =
+            GetLayerRequest { image_digest: image.to_string(), diff_id: layer.to_string() };
         let response = self.client.clone().get_layer(request).await?;
         Ok(LayerStream(response.into_inner()))
     }
@@ -357,9 +335,7 @@ mod tests {
         let mut archive = tar::Builder::new(Vec::new());
         let mut header = tar::Header::new_gnu();
         header.set_size(3);
-        archive
-            .append_data(&mut header, "file", &b"abc"[..])
-            .unwrap();
+        archive.append_data(&mut header, "file", &b"abc"[..]).unwrap();
         let archive = archive.into_inner().unwrap();
         let changes = image::ImportChanges::default();
         let imported = images.import(&archive[..], None, changes, &mut |_| {});

@@ -26,15 +26,9 @@ impl Link<'_> {
         let env = image_env.iter().chain(&linked.task.container.env);
         let mut env: BTreeMap<&str, &str> = env.filter_map(|entry| entry.split_once('=')).collect();
         env.retain(|name, _| !["HOME", "PATH"].contains(name));
-        variables.extend(
-            env.iter()
-                .map(|(name, value)| format!("ENV_{name}={value}")),
-        );
+        variables.extend(env.iter().map(|(name, value)| format!("ENV_{name}={value}")));
         let prefix = self.alias.to_uppercase().replace('-', "_");
-        variables
-            .iter()
-            .map(|variable| format!("{prefix}_{variable}"))
-            .collect()
+        variables.iter().map(|variable| format!("{prefix}_{variable}")).collect()
     }
 
     fn port_variables(&self, ports: &[(Protocol, u16)]) -> Vec<String> {
@@ -73,18 +67,11 @@ impl Link<'_> {
 
 /// The exposed and published ports of a container, those of TCP first.
 fn ports(spec: &LocalSpec) -> Vec<(Protocol, u16)> {
-    let exposed = spec
-        .exposed_ports
-        .iter()
-        .filter_map(|text| exposed_ports(text).ok());
+    let exposed = spec.exposed_ports.iter().filter_map(|text| exposed_ports(text).ok());
     let exposed =
         exposed.flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)));
     let ranges = spec.port_ranges.iter().map(|range| &range.port);
-    let published = spec
-        .ports
-        .iter()
-        .chain(ranges)
-        .map(|port| (port.protocol, port.target_port));
+    let published = spec.ports.iter().chain(ranges).map(|port| (port.protocol, port.target_port));
     let ports: BTreeSet<(Protocol, u16)> = published.chain(exposed).take(PORTS_MAX).collect();
     ports.into_iter().collect()
 }
@@ -102,11 +89,7 @@ mod tests {
             ..LocalSpec::default()
         };
         Arc::make_mut(&mut spec.task).container.env = vec!["KEY=1".to_owned()];
-        let link = Link {
-            owner: "app",
-            alias: "my-sql",
-            address: [172, 17, 0, 2].into(),
-        };
+        let link = Link { owner: "app", alias: "my-sql", address: [172, 17, 0, 2].into() };
         let variables = link.variables(&spec, &["PATH=/bin", "KEY=0"].map(str::to_owned));
         for expected in [
             "MY_SQL_PORT=tcp://172.17.0.2:5432",
@@ -116,10 +99,7 @@ mod tests {
             "MY_SQL_NAME=/app/my-sql",
             "MY_SQL_ENV_KEY=1",
         ] {
-            assert!(
-                variables.iter().any(|found| found == expected),
-                "{expected}: {variables:?}"
-            );
+            assert!(variables.iter().any(|found| found == expected), "{expected}: {variables:?}");
         }
         assert_eq!(variables.len(), 19, "{variables:?}");
     }

@@ -12,14 +12,8 @@ use crate::{Error, State, StopOptions};
 
 /// A container that fails and restarts forever.
 fn crashing() -> LocalSpec {
-    let restart = RestartPolicy {
-        condition: RestartCondition::Always,
-        max_retries: 0,
-    };
-    LocalSpec {
-        restart,
-        ..spec("exit 1")
-    }
+    let restart = RestartPolicy { condition: RestartCondition::Always, max_retries: 0 };
+    LocalSpec { restart, ..spec("exit 1") }
 }
 
 #[tokio::test]
@@ -43,10 +37,7 @@ async fn start_leaves_a_restarting_container_alone() {
     local.create("job", crashing()).await.unwrap();
     local.start("job").await.unwrap();
     let status = || local.get("job").unwrap().status.clone();
-    until("a longer pause", async || {
-        status().delay >= Duration::from_millis(400)
-    })
-    .await;
+    until("a longer pause", async || status().delay >= Duration::from_millis(400)).await;
     assert!(!local.start("job").await.unwrap());
     assert!(status().restart_count >= 2);
     node.clear().await;
@@ -108,14 +99,8 @@ async fn second_removal_has_the_text_of_docker() {
 #[tokio::test]
 async fn missing_container_is_an_invalid_setting() {
     let Some(node) = Node::new() else { return };
-    let heir = LocalSpec {
-        volumes_from: vec!["missing".to_owned()],
-        ..spec("true")
-    };
-    let guest = LocalSpec {
-        pid_mode: "container:missing".parse().unwrap(),
-        ..spec("true")
-    };
+    let heir = LocalSpec { volumes_from: vec!["missing".to_owned()], ..spec("true") };
+    let guest = LocalSpec { pid_mode: "container:missing".parse().unwrap(), ..spec("true") };
     for spec in [heir, guest] {
         let created = node.local().create("", spec).await;
         assert!(matches!(created, Err(Error::Invalid(_))), "{created:?}");
@@ -146,9 +131,7 @@ async fn privileged_container_has_all_capabilities() {
         let script = spec("grep CapEff /proc/self/status");
         let privileged = LocalSpec {
             privileged: true,
-            ..with(script, |task| {
-                task.container.capability_drop = dropped.into_iter().collect()
-            })
+            ..with(script, |task| task.container.capability_drop = dropped.into_iter().collect())
         };
         node.local().create(name, privileged).await.unwrap();
         sets.push(node.output(name).await);

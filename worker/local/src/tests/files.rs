@@ -98,15 +98,9 @@ async fn copies_reach_the_mounts_of_new_containers() {
         }
         let count = |method: &str| {
             let requests = requests.lock().unwrap();
-            requests
-                .iter()
-                .filter(|path| path.ends_with(method))
-                .count()
+            requests.iter().filter(|path| path.ends_with(method)).count()
         };
-        until("the last unmount", async || {
-            count(".Mount") == count(".Unmount")
-        })
-        .await;
+        until("the last unmount", async || count(".Mount") == count(".Unmount")).await;
         node.clear().await;
         node.machine.volumes().remove("data").await.unwrap();
     }
@@ -135,10 +129,7 @@ async fn empty_volumes_receive_the_files_of_their_own_image() {
     let local = node.local();
     let mut empty = volume("empty", "/tmp");
     empty.volume.no_copy = true;
-    let filled = Mount {
-        read_only: true,
-        ..volume("filled", "/etc")
-    };
+    let filled = Mount { read_only: true, ..volume("filled", "/etc") };
     let mounts = [filled, empty, volume("", "/data")];
     let first = mounting("echo rows > /data/db", &mounts);
     local.create("first", first).await.unwrap();

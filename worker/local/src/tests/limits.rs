@@ -37,22 +37,13 @@ async fn limits_are_applied_or_refused() {
     let script = "cd /sys/fs/cgroup; \
                   cat pids/pids.max memory/memory.soft_limit_in_bytes pids.max memory.low 2> /dev/null";
     let read = ["sh", "-c", script].map(str::to_owned);
-    let limits = async || {
-        running
-            .exec(&read, Duration::from_mins(1))
-            .await
-            .unwrap()
-            .output
-    };
+    let limits = async || running.exec(&read, Duration::from_mins(1)).await.unwrap().output;
     let before = limits().await;
     assert!(before.starts_with("20\n"), "{before}");
     assert_eq!(before.ends_with("\n20971520\n"), is_reserved, "{before}");
 
     let refusals: [(Change, &str); 2] = [
-        (
-            |new| new.cpu.cpuset_cpus = "9999".to_owned(),
-            "is not available",
-        ),
+        (|new| new.cpu.cpuset_cpus = "9999".to_owned(), "is not available"),
         (
             |new| (new.limits.memory_bytes, new.reservations.memory_bytes) = (8 << 20, 9 << 20),
             "less than memory reservation",
@@ -61,25 +52,16 @@ async fn limits_are_applied_or_refused() {
     for (change, words) in refusals {
         let new = with(spec("true"), |task| change(&mut task.resources));
         let created = local.create("new", new).await.unwrap_err();
-        let updated = local
-            .update("db", None, move |new, _| change(new))
-            .await
-            .unwrap_err();
+        let updated = local.update("db", None, move |new, _| change(new)).await.unwrap_err();
         for refused in [created, updated] {
             assert!(refused.to_string().contains(words), "{refused}");
         }
     }
     let refused = local.update("db", None, of_no_disk).await.unwrap_err();
-    assert!(
-        refused.to_string().contains("not a block device"),
-        "{refused}"
-    );
+    assert!(refused.to_string().contains("not a block device"), "{refused}");
     assert_eq!(limits().await, before);
 
-    local
-        .update("db", None, |new, _| new.limits.pids = 0)
-        .await
-        .unwrap();
+    local.update("db", None, |new, _| new.limits.pids = 0).await.unwrap();
     let after = limits().await;
     assert!(!after.starts_with("20\n"), "{after}");
     assert_eq!(after.lines().last(), before.lines().last());
@@ -90,16 +72,10 @@ async fn limits_are_applied_or_refused() {
 #[tokio::test]
 async fn only_shareable_ipc_namespaces_are_shared() {
     let Some(node) = Node::new() else { return };
-    let with_ipc = |mode: &str| LocalSpec {
-        ipc_mode: mode.parse().unwrap(),
-        ..spec("true")
-    };
-    for (mode, is_shareable) in [
-        ("", false),
-        ("private", false),
-        ("none", false),
-        ("shareable", true),
-    ] {
+    let with_ipc = |mode: &str| LocalSpec { ipc_mode: mode.parse().unwrap(), ..spec("true") };
+    for (mode, is_shareable) in
+        [("", false), ("private", false), ("none", false), ("shareable", true)]
+    {
         let owner = node.local().create("", with_ipc(mode)).await.unwrap().name;
         let joining = with_ipc(&format!("container:{owner}"));
         let created = node.local().create("", joining).await;

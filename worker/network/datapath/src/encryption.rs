@@ -47,10 +47,8 @@ impl Encryption {
         }
         let errors = running.tunnel.update(&desired);
         running.desired = desired;
-        let errors: Vec<_> = errors
-            .into_iter()
-            .map(|error| format!("{:#}", anyhow::Error::new(error)))
-            .collect();
+        let errors: Vec<_> =
+            errors.into_iter().map(|error| format!("{:#}", anyhow::Error::new(error))).collect();
         if !errors.is_empty() {
             bail!("{}", errors.join("; "));
         }

@@ -18,10 +18,7 @@ impl Identity {
     /// Returns the identity of the namespace behind a descriptor.
     pub fn of(namespace: &OwnedFd) -> io::Result<Self> {
         let stat = rustix::fs::fstat(namespace)?;
-        Ok(Self {
-            device: stat.st_dev,
-            inode: stat.st_ino,
-        })
+        Ok(Self { device: stat.st_dev, inode: stat.st_ino })
     }
 }
 
@@ -39,9 +36,8 @@ pub fn within<T: Send>(
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
             make()
         };
-        let thread = std::thread::Builder::new()
-            .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, inside)?;
+        let thread =
+            std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, inside)?;
         match thread.join() {
             Ok(result) => result,
             Err(panic) => std::panic::resume_unwind(panic),

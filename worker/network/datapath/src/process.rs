@@ -82,9 +82,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> Result<()> {
     }
     write_panics(&options.socket);
     let first = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = LocalSet::new();
     local.block_on(&runtime, run(options, first))
 }
@@ -137,10 +135,7 @@ impl Process {
         let socket = &options.socket;
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).context("failed to get random numbers")?;
-        let state = Rc::new(ProcessState::new(
-            dns::Server::new(seed),
-            options.release.clone(),
-        ));
+        let state = Rc::new(ProcessState::new(dns::Server::new(seed), options.release.clone()));
         // If two processes start at once, one of them gives up here. A predecessor releases the
         // lock later.
         let early = match options.takes_over {
@@ -161,12 +156,7 @@ impl Process {
             Some(lock) => lock,
             None => wait_for_lock(socket).await?,
         };
-        Ok(Self {
-            state,
-            listener,
-            socket: socket.clone(),
-            lock,
-        })
+        Ok(Self { state, listener, socket: socket.clone(), lock })
     }
 
     /// Serves until it is stopped, replaced or no longer needed.

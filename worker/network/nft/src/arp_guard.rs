@@ -70,10 +70,7 @@ fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>)
     let elements = addresses.iter();
     let elements = elements.map(|address| (address.octets().to_vec(), Value::Nothing));
     let shape = Shape {
-        key: Format {
-            print_as: print_as::ADDRESS_V4,
-            length: 4,
-        },
+        key: Format { print_as: print_as::ADDRESS_V4, length: 4 },
         value: ValueShape::Nothing,
     };
     table.map(ADDRESSES, shape, elements.collect::<Elements>());

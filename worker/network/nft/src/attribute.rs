@@ -74,9 +74,7 @@ impl<'a> Reader<'a> {
 
     /// Returns a number of this type.
     pub(crate) fn number(self, kind: u16) -> Option<u32> {
-        self.find(kind)?
-            .first_chunk::<4>()
-            .map(|bytes| u32::from_be_bytes(*bytes))
+        self.find(kind)?.first_chunk::<4>().map(|bytes| u32::from_be_bytes(*bytes))
     }
 
     /// Returns a string of this type without its terminating zero.
@@ -99,12 +97,9 @@ mod tests {
     #[test]
     fn attributes_roundtrip() {
         let mut bytes = Vec::new();
-        Attributes(&mut bytes)
-            .string(1, "web")
-            .number(2, 0xdead_beef)
-            .nest(3, |inner| {
-                inner.bytes(1, &[1, 2, 3, 4, 5]);
-            });
+        Attributes(&mut bytes).string(1, "web").number(2, 0xdead_beef).nest(3, |inner| {
+            inner.bytes(1, &[1, 2, 3, 4, 5]);
+        });
         let reader = Reader(&bytes);
         assert_eq!(reader.string(1), Some("web"));
         assert_eq!(reader.number(2), Some(0xdead_beef));
@@ -116,9 +111,7 @@ mod tests {
     #[test]
     fn truncated_attributes_are_detected() {
         let mut bytes = Vec::new();
-        Attributes(&mut bytes)
-            .string(1, "web")
-            .string(2, "database");
+        Attributes(&mut bytes).string(1, "web").string(2, "database");
         for end in 0..bytes.len() {
             assert!(Reader(&bytes[..end]).count() <= 1 || end >= bytes.len() - 3);
         }

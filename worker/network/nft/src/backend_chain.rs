@@ -72,11 +72,7 @@ impl BackendChain {
             }
         };
         let slots = u32::try_from(slots).expect("at most SLOTS_MAX slots");
-        Some(Self {
-            called: MatchKey::of(frontend),
-            choice,
-            slots,
-        })
+        Some(Self { called: MatchKey::of(frontend), choice, slots })
     }
 
     /// Types of the chain's map.
@@ -103,13 +99,12 @@ impl BackendChain {
         let address = Register(0);
         let port = Register(layout.address_registers());
         let port = (self.called != MatchKey::Address).then_some(port);
-        let rule = chosen
-            .lookup_value(&self.to_string(), address, address)
-            .translate_destination(u32::from(family.number()), address, port);
-        Chain {
-            hook: None,
-            rules: vec![rule.into()],
-        }
+        let rule = chosen.lookup_value(&self.to_string(), address, address).translate_destination(
+            u32::from(family.number()),
+            address,
+            port,
+        );
+        Chain { hook: None, rules: vec![rule.into()] }
     }
 }
 

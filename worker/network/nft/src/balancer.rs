@@ -56,11 +56,7 @@ impl Balancer {
 
     /// Replaces all services. Only differences are sent to the kernel.
     pub fn replace(&mut self, services: Services) -> Result<Applied> {
-        check_all(
-            services
-                .iter()
-                .map(|(frontend, service)| (frontend, Some(service))),
-        )?;
+        check_all(services.iter().map(|(frontend, service)| (frontend, Some(service))))?;
         self.forwarder.replace(base(), services)
     }
 
@@ -80,11 +76,7 @@ impl Balancer {
 
     /// Changes these services; `None` removes one. Other services are not affected.
     pub fn change(&mut self, changed: BTreeMap<Frontend, Option<Service>>) -> Result<Applied> {
-        check_all(
-            changed
-                .iter()
-                .map(|(frontend, service)| (frontend, service.as_ref())),
-        )?;
+        check_all(changed.iter().map(|(frontend, service)| (frontend, service.as_ref())))?;
         self.forwarder.change_over(base, changed)
     }
 

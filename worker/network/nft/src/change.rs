@@ -112,27 +112,20 @@ pub(crate) fn order(changes: &mut [TableChange]) {
 }
 
 fn push(changes: &mut Vec<TableChange>, table: &TableName, what: Operation) {
-    changes.push(TableChange {
-        table: table.clone(),
-        what,
-    });
+    changes.push(TableChange { table: table.clone(), what });
 }
 
 /// The types of a map and the hook of a chain are immutable: such a table is recreated in the same
 /// transaction, so that no packet passes in between.
 fn same_structure(found: &Table, wanted: &Table) -> bool {
-    let maps = wanted.maps.iter().all(|(name, map)| {
-        found
-            .maps
-            .get(name)
-            .is_none_or(|found| found.shape == map.shape)
-    });
-    let chains = wanted.chains.iter().all(|(name, chain)| {
-        found
-            .chains
-            .get(name)
-            .is_none_or(|found| found.hook == chain.hook)
-    });
+    let maps = wanted
+        .maps
+        .iter()
+        .all(|(name, map)| found.maps.get(name).is_none_or(|found| found.shape == map.shape));
+    let chains = wanted
+        .chains
+        .iter()
+        .all(|(name, chain)| found.chains.get(name).is_none_or(|found| found.hook == chain.hook));
     maps && chains
 }
 
@@ -214,18 +207,10 @@ pub(crate) fn change_elements(
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect();
     if !removed.is_empty() {
-        push(
-            changes,
-            table,
-            Operation::RemoveElements(map.to_owned(), removed),
-        );
+        push(changes, table, Operation::RemoveElements(map.to_owned(), removed));
     }
     if !added.is_empty() {
-        push(
-            changes,
-            table,
-            Operation::AddElements(map.to_owned(), added),
-        );
+        push(changes, table, Operation::AddElements(map.to_owned(), added));
     }
 }
 
@@ -256,25 +241,11 @@ fn encode_one(transaction: &mut Transaction, change: &TableChange) {
         }),
         Operation::RemoveElements(map, keys) => {
             let elements = keys.iter().map(|key| (key.as_slice(), None));
-            write_elements(
-                transaction,
-                Message::RemoveElements,
-                &change.table,
-                map,
-                elements,
-            );
+            write_elements(transaction, Message::RemoveElements, &change.table, map, elements);
         }
         Operation::AddElements(map, elements) => {
-            let elements = elements
-                .iter()
-                .map(|(key, value)| (key.as_slice(), Some(value)));
-            write_elements(
-                transaction,
-                Message::AddElements,
-                &change.table,
-                map,
-                elements,
-            );
+            let elements = elements.iter().map(|(key, value)| (key.as_slice(), Some(value)));
+            write_elements(transaction, Message::AddElements, &change.table, map, elements);
         }
         Operation::AddRules(chain, rules) => {
             for rule in rules {
@@ -298,14 +269,7 @@ fn add_map(transaction: &mut Transaction, family: Family, table: &str, map: &str
     let id = transaction.next_id();
     transaction.push(Message::AddMap, family, |a| {
         a.string(1, table).string(2, map);
-        a.number(
-            3,
-            if shape.value == ValueShape::Nothing {
-                0
-            } else {
-                IS_MAP
-            },
-        );
+        a.number(3, if shape.value == ValueShape::Nothing { 0 } else { IS_MAP });
         a.number(4, shape.key.print_as).number(5, shape.key.length);
         match shape.value {
             ValueShape::Nothing => {}

@@ -83,11 +83,7 @@ impl Layout {
     };
 
     pub(crate) fn of(family: Family) -> Self {
-        if family == Family::V6 {
-            Self::V6
-        } else {
-            Self::V4
-        }
+        if family == Family::V6 { Self::V6 } else { Self::V4 }
     }
 
     pub(crate) fn address_registers(self) -> u32 {
@@ -130,10 +126,9 @@ impl Layout {
     pub(crate) fn load_called(self, called: MatchKey) -> (Expressions, Register) {
         let begin = Expressions::default();
         let (begin, after) = match called {
-            MatchKey::Address | MatchKey::Port => (
-                self.load_destination(begin, Register(0)),
-                self.address_registers(),
-            ),
+            MatchKey::Address | MatchKey::Port => {
+                (self.load_destination(begin, Register(0)), self.address_registers())
+            }
             MatchKey::Published => (begin, 0),
         };
         if called == MatchKey::Address {
@@ -141,9 +136,7 @@ impl Layout {
         }
         let port = Register(after + 1);
         let loaded =
-            begin
-                .meta(Register(after), Meta::Protocol)
-                .payload(port, Header::Transport, 2, 2);
+            begin.meta(Register(after), Meta::Protocol).payload(port, Header::Transport, 2, 2);
         (loaded, Register(after + 2))
     }
 
@@ -196,23 +189,14 @@ impl Layout {
 
     /// Adds the empty maps and the rejecting chain.
     pub(crate) fn skeleton(self, table: &mut Table, is_node: bool) {
-        let maps = if is_node {
-            &MAPS[MAPS.len() - NODE_MAPS..]
-        } else {
-            &MAPS[..TASK_MAPS]
-        };
+        let maps = if is_node { &MAPS[MAPS.len() - NODE_MAPS..] } else { &MAPS[..TASK_MAPS] };
         for (map, called) in maps {
-            let shape = Shape {
-                key: self.key(*called, &[]),
-                value: ValueShape::Verdict,
-            };
+            let shape = Shape { key: self.key(*called, &[]), value: ValueShape::Verdict };
             table.map(map, shape, Elements::new());
         }
         let unreachable = RejectWith::Unreachable(self.port_unreachable);
         let rules = vec![
-            Expressions::default()
-                .protocol_is(Register(0), 6)
-                .refuse(RejectWith::Reset),
+            Expressions::default().protocol_is(Register(0), 6).refuse(RejectWith::Reset),
             Expressions::default().refuse(unreachable),
         ];
         table.chain(REFUSE, None, rules);
@@ -280,13 +264,7 @@ pub(crate) fn compile(frontend: &Frontend, service: &Service, seed: u64) -> Comp
         (None, None) => REFUSE.to_owned(),
     };
     let entry = (map, key, Value::Goto(chain));
-    Compiled {
-        family,
-        picker,
-        guard,
-        entry,
-        backends,
-    }
+    Compiled { family, picker, guard, entry, backends }
 }
 
 /// Creates a chain with one rule per permitted interface.
@@ -297,10 +275,7 @@ fn guarded(interfaces: &[String], target: &str) -> Chain {
             .verdict(Verdict::Goto(target))
             .into()
     });
-    Chain {
-        hook: None,
-        rules: rules.collect(),
-    }
+    Chain { hook: None, rules: rules.collect() }
 }
 
 /// Encodes a destination as map key; each field is padded to four bytes.
@@ -331,8 +306,7 @@ fn backend_bytes(frontend: &Frontend, backend: &Backend) -> Vec<u8> {
 
 /// Ends the rule unless the connection's destination was translated.
 pub(crate) fn is_translated(rule: Expressions, scratch: Register) -> Expressions {
-    rule.connection(scratch, Connection::Status)
-        .any_bit(scratch, STATUS_TRANSLATED)
+    rule.connection(scratch, Connection::Status).any_bit(scratch, STATUS_TRANSLATED)
 }
 
 /// Restricts a rule to packets of new connections.
@@ -364,10 +338,7 @@ mod tests {
     #[test]
     fn masks_keep_network_bits() {
         let (network, mask) = address_and_mask([172, 30, 200, 7].into(), 20);
-        assert_eq!(
-            (network, mask),
-            (vec![172, 30, 192, 0], vec![255, 255, 240, 0])
-        );
+        assert_eq!((network, mask), (vec![172, 30, 192, 0], vec![255, 255, 240, 0]));
         let (network, mask) = address_and_mask([10, 1, 2, 3].into(), 0);
         assert_eq!((network, mask), (vec![0; 4], vec![0; 4]));
         assert_eq!(address_and_mask([10, 1, 2, 3].into(), 32).0, [10, 1, 2, 3]);

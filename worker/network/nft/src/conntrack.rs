@@ -140,11 +140,7 @@ pub(crate) fn can_become_stale(
 }
 
 fn question(what: &'static str, message: u16, family: u8) -> DumpRequest {
-    DumpRequest {
-        what,
-        kind: (CTNETLINK << 8) | message,
-        family,
-    }
+    DumpRequest { what, kind: (CTNETLINK << 8) | message, family }
 }
 
 /// Returns the number of connections in the namespace, if the kernel provides it. Reading them
@@ -278,9 +274,7 @@ fn flow_in(reader: Reader<'_>) -> Option<Flow> {
         called: address_in(addresses, 2, 4)?,
         called_port: port(3),
         responses: address_in(reply.nested(1)?, 1, 3)?,
-        is_unanswered: reader
-            .number(STATUS)
-            .is_some_and(|bits| bits & SEEN_REPLY == 0),
+        is_unanswered: reader.number(STATUS).is_some_and(|bits| bits & SEEN_REPLY == 0),
     })
 }
 
@@ -325,26 +319,14 @@ mod tests {
         };
         assert!(stale(at(5), Some(&two), Some(&one)));
         assert!(!stale(at(6), Some(&two), Some(&one)));
-        assert!(
-            !stale(at(5), Some(&two), Some(&drained)),
-            "draining flows continue"
-        );
+        assert!(!stale(at(5), Some(&two), Some(&drained)), "draining flows continue");
         assert!(stale(at(5), Some(&two), None));
         assert!(stale(VIP, None, Some(&one)), "it is older than the service");
         assert!(stale(VIP, Some(&Service::default()), Some(&one)));
-        assert!(
-            stale(at(9), Some(&two), Some(&one)),
-            "from a previous daemon"
-        );
-        let tcp = Flow {
-            protocol: 6,
-            ..flow(at(5))
-        };
+        assert!(stale(at(9), Some(&two), Some(&one)), "from a previous daemon");
+        let tcp = Flow { protocol: 6, ..flow(at(5)) };
         assert!(!tcp.is_stale(&frontend, Some(&two), Some(&one)));
-        let knocking = Flow {
-            is_unanswered: true,
-            ..tcp
-        };
+        let knocking = Flow { is_unanswered: true, ..tcp };
         assert!(knocking.is_stale(&frontend, Some(&two), Some(&one)));
         assert!(!knocking.is_stale(&frontend, Some(&two), Some(&drained)));
         assert!(!knocking.is_stale(&frontend, Some(&one), None), "not ours");
@@ -367,10 +349,7 @@ mod tests {
 
     #[test]
     fn refused_address_has_no_connections() {
-        let flow = Flow {
-            protocol: TCP,
-            ..flow(at(5))
-        };
+        let flow = Flow { protocol: TCP, ..flow(at(5)) };
         let refused = Service::default();
         let survivor = |last, after| flow.survivor(&Frontend::address(at(last)), None, Some(after));
         assert_eq!(survivor(5, &refused), Some(Survivor::Client));
@@ -386,14 +365,8 @@ mod tests {
         let after = Service::new([Backend::new(at(6))]);
         assert!(flow(at(5)).is_stale(&frontend, Some(&before), Some(&after)));
         assert!(!flow(at(5)).is_stale(&other_family, Some(&before), Some(&after)));
-        assert!(
-            !flow(at(9)).is_stale(&frontend, Some(&before), Some(&after)),
-            "not ours"
-        );
-        assert!(
-            flow(VIP).is_stale(&frontend, None, Some(&after)),
-            "it is older than the service"
-        );
+        assert!(!flow(at(9)).is_stale(&frontend, Some(&before), Some(&after)), "not ours");
+        assert!(flow(VIP).is_stale(&frontend, None, Some(&after)), "it is older than the service");
         let [elsewhere, _] = Frontend::published(Protocol::Udp, 54);
         assert!(!flow(at(5)).is_stale(&elsewhere, Some(&before), Some(&after)));
     }

@@ -19,11 +19,7 @@ const GET_MAP: u16 = 10;
 const GET_ELEMENTS: u16 = 13;
 
 pub(crate) fn question(what: &'static str, message: u16, family: u8) -> DumpRequest {
-    DumpRequest {
-        what,
-        kind: (NFTABLES << 8) | message,
-        family,
-    }
+    DumpRequest { what, kind: (NFTABLES << 8) | message, family }
 }
 
 /// Reads the tables with these names in all families.
@@ -95,9 +91,7 @@ fn shape(reader: Reader<'_>) -> Result<Shape> {
     let format = |kind, length| {
         Ok(Format {
             print_as: reader.number(kind).unwrap_or(0),
-            length: reader.number(length).ok_or(Error::Malformed {
-                what: "a map's shape",
-            })?,
+            length: reader.number(length).ok_or(Error::Malformed { what: "a map's shape" })?,
         })
     };
     let value = match reader.number(6) {
@@ -130,9 +124,8 @@ fn read_elements(
             };
             let list = Reader(response.body).nested(3).unwrap_or(Reader(&[]));
             for (_, element) in list {
-                let (key, value) = element_in(Reader(element), shape).ok_or(Error::Malformed {
-                    what: "an element of a map",
-                })?;
+                let (key, value) = element_in(Reader(element), shape)
+                    .ok_or(Error::Malformed { what: "an element of a map" })?;
                 elements.insert(key, value);
             }
             Ok(())

@@ -62,17 +62,11 @@ pub enum Error {
     Unstable { what: &'static str, tries: u32 },
     /// An input is invalid.
     #[error("{field} is {value:?}: {allowed}")]
-    Invalid {
-        field: &'static str,
-        value: String,
-        allowed: &'static str,
-    },
+    Invalid { field: &'static str, value: String, allowed: &'static str },
 }
 
 fn explained(explanation: &Option<String>) -> String {
-    explanation
-        .as_ref()
-        .map_or_else(String::new, |words| format!(" ({words})"))
+    explanation.as_ref().map_or_else(String::new, |words| format!(" ({words})"))
 }
 
 impl Error {

@@ -112,10 +112,7 @@ impl Expressions {
     /// Loads bytes of a header.
     pub(crate) fn payload(self, to: Register, header: Header, offset: u32, length: u32) -> Self {
         self.push("payload", |a| {
-            a.number(1, to.number())
-                .number(2, header as u32)
-                .number(3, offset)
-                .number(4, length);
+            a.number(1, to.number()).number(2, header as u32).number(3, offset).number(4, length);
         })
     }
 
@@ -160,20 +157,16 @@ impl Expressions {
     /// connections over different paths.
     pub(crate) fn set_original_zone(self, from: Register) -> Self {
         self.push("ct", |a| {
-            a.number(2, Connection::Zone as u32)
-                .bytes(3, &[0])
-                .number(4, from.number());
+            a.number(2, Connection::Zone as u32).bytes(3, &[0]).number(4, from.number());
         })
     }
 
     /// Ends the rule unless the comparison holds.
     pub(crate) fn compare(self, register: Register, how: Compare, value: &[u8]) -> Self {
         self.push("cmp", |a| {
-            a.number(1, register.number())
-                .number(2, how as u32)
-                .nest(3, |data| {
-                    data.bytes(1, value);
-                });
+            a.number(1, register.number()).number(2, how as u32).nest(3, |data| {
+                data.bytes(1, value);
+            });
         })
     }
 
@@ -255,38 +248,28 @@ impl Expressions {
     /// Loads the map's value for the key, or ends the rule.
     pub(crate) fn lookup_value(self, map: &str, key: Register, to: Register) -> Self {
         self.push("lookup", |a| {
-            a.string(1, map)
-                .number(2, key.number())
-                .number(3, to.number());
+            a.string(1, map).number(2, key.number()).number(3, to.number());
         })
     }
 
     /// Ends the rule unless the key is in the set, or if it is for `inverted`.
     pub(crate) fn contains(self, set: &str, key: Register, inverted: bool) -> Self {
         self.push("lookup", |a| {
-            a.string(1, set)
-                .number(2, key.number())
-                .number(5, u32::from(inverted));
+            a.string(1, set).number(2, key.number()).number(5, u32::from(inverted));
         })
     }
 
     /// Loads the next number of `0..modulus` from the rule's own counter.
     pub(crate) fn count_up(self, to: Register, modulus: u32) -> Self {
         self.push("numgen", |a| {
-            a.number(1, to.number())
-                .number(2, modulus)
-                .number(3, 0)
-                .number(4, 0);
+            a.number(1, to.number()).number(2, modulus).number(3, 0).number(4, 0);
         })
     }
 
     /// Loads a random number of `0..modulus`.
     pub(crate) fn draw(self, to: Register, modulus: u32) -> Self {
         self.push("numgen", |a| {
-            a.number(1, to.number())
-                .number(2, modulus)
-                .number(3, 1)
-                .number(4, 0);
+            a.number(1, to.number()).number(2, modulus).number(3, 1).number(4, 0);
         })
     }
 
@@ -316,9 +299,7 @@ impl Expressions {
         const OF_DESTINATION: u32 = 2;
         const LOCAL: u32 = 2;
         self.push("fib", |a| {
-            a.number(1, scratch.number())
-                .number(2, ADDRESS_TYPE)
-                .number(3, OF_DESTINATION);
+            a.number(1, scratch.number()).number(2, ADDRESS_TYPE).number(3, OF_DESTINATION);
         })
         .equals(scratch, &LOCAL.to_ne_bytes())
     }
@@ -375,9 +356,7 @@ impl Expressions {
         family: u8,
     ) -> Self {
         self.push("fwd", |a| {
-            a.number(1, index.number())
-                .number(2, address.number())
-                .number(3, u32::from(family));
+            a.number(1, index.number()).number(2, address.number()).number(3, u32::from(family));
         })
     }
 
@@ -430,8 +409,7 @@ impl Expressions {
 
     /// Ends the rule unless the packet is of this transport protocol.
     pub(crate) fn protocol_is(self, scratch: Register, protocol: u8) -> Self {
-        self.meta(scratch, Meta::Protocol)
-            .equals(scratch, &[protocol])
+        self.meta(scratch, Meta::Protocol).equals(scratch, &[protocol])
     }
 
     /// Ends the rule unless the interface has this name, or if it has for `inverted`. Uses four
@@ -443,8 +421,7 @@ impl Expressions {
         how: Compare,
         name: &str,
     ) -> Self {
-        self.meta(scratch, which)
-            .compare(scratch, how, &interface_name(name))
+        self.meta(scratch, which).compare(scratch, how, &interface_name(name))
     }
 
     /// Ends the rule unless the interface name begins (or does not begin) with the prefix. Uses four
@@ -456,8 +433,7 @@ impl Expressions {
         how: Compare,
         prefix: &str,
     ) -> Self {
-        self.meta(scratch, which)
-            .compare(scratch, how, prefix.as_bytes())
+        self.meta(scratch, which).compare(scratch, how, prefix.as_bytes())
     }
 
     /// Ends the rule unless the packet is of this transport protocol and to this port.

@@ -94,10 +94,7 @@ impl HostFirewall {
     }
 
     fn open_at(namespace: Option<BorrowedFd<'_>>) -> Result<Self> {
-        Ok(Self {
-            forwarder: RulesetSync::open(namespace, &[TABLE], TABLE, 0)?,
-            policy: None,
-        })
+        Ok(Self { forwarder: RulesetSync::open(namespace, &[TABLE], TABLE, 0)?, policy: None })
     }
 
     /// Applies a policy. Changes all rules in one transaction, or nothing if the policy is already

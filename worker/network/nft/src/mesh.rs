@@ -46,14 +46,8 @@ pub const MARK: u32 = 0x8000_0000;
 /// address contains the index of the node that forwarded the connection. The subnets are reserved
 /// and never routed (RFC 1112, RFC 6666).
 pub const NODE_ADDRESSES: [Subnet; 2] = [
-    Subnet {
-        address: IpAddr::V4(Ipv4Addr::new(240, 0, 0, 0)),
-        prefix_bits: 8,
-    },
-    Subnet {
-        address: IpAddr::V6(Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0)),
-        prefix_bits: 64,
-    },
+    Subnet { address: IpAddr::V4(Ipv4Addr::new(240, 0, 0, 0)), prefix_bits: 8 },
+    Subnet { address: IpAddr::V6(Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 0)), prefix_bits: 64 },
 ];
 
 /// Offsets in an Ethernet header.

@@ -107,11 +107,7 @@ fn rules(sealed: &EncryptedNetworks) -> Ruleset {
     let table = rules.table(Family::Inet, TABLE);
     let networks = sealed.networks.iter();
     let elements = networks.map(|number| (identifier(*number), Value::Nothing));
-    table.map(
-        NETWORKS,
-        by_identifier(ValueShape::Nothing),
-        elements.collect(),
-    );
+    table.map(NETWORKS, by_identifier(ValueShape::Nothing), elements.collect());
     let (mut leaving, mut entering) = (Vec::new(), Vec::new());
     if let Some(device) = &sealed.device {
         let on = |by| {
@@ -120,19 +116,17 @@ fn rules(sealed: &EncryptedNetworks) -> Ruleset {
         let drop = |by| on(by).counter().verdict(Verdict::Drop);
         let encrypted = on(Meta::OutputName).then(is_encrypted(sealed.port));
         leaving.extend([encrypted.verdict(Verdict::Accept), drop(Meta::OutputName)]);
-        let checked = on(Meta::InputName)
-            .then(vxlan(sealed.port))
-            .lookup_verdict(SENDERS, Register(0));
+        let checked =
+            on(Meta::InputName).then(vxlan(sealed.port)).lookup_verdict(SENDERS, Register(0));
         entering.extend([checked, drop(Meta::InputName)]);
         let forwarded = vec![drop(Meta::InputName), drop(Meta::OutputName)];
         let hook = Hook::new("filter", Hook::FORWARD, PRIORITY_RAW);
         table.chain("forwarded", Some(hook), forwarded);
         check_senders(&device.senders, table);
     }
-    for (name, number, mut chain) in [
-        ("leaving", Hook::OUTPUT, leaving),
-        ("entering", Hook::PREROUTING, entering),
-    ] {
+    for (name, number, mut chain) in
+        [("leaving", Hook::OUTPUT, leaving), ("entering", Hook::PREROUTING, entering)]
+    {
         let plaintext = is_encrypted(sealed.port).counter();
         chain.push(plaintext.verdict(Verdict::Drop));
         let hook = Hook::new("filter", number, PRIORITY_RAW);
@@ -178,10 +172,7 @@ fn identifier(number: u32) -> Vec<u8> {
 
 /// A map whose keys are network identifiers.
 fn by_identifier(value: ValueShape) -> Shape {
-    let key = Format {
-        print_as: print_as::INTEGER,
-        length: 3,
-    };
+    let key = Format { print_as: print_as::INTEGER, length: 3 };
     Shape { key, value }
 }
 
@@ -190,9 +181,12 @@ fn vxlan(port: u16) -> Expressions {
     const UDP: u8 = 17;
     /// Eight bytes of UDP and four bytes of VXLAN flags.
     const IDENTIFIER: u32 = 12;
-    Expressions::default()
-        .destination_port_is(Register(0), UDP, port)
-        .payload(Register(0), Header::Transport, IDENTIFIER, 3)
+    Expressions::default().destination_port_is(Register(0), UDP, port).payload(
+        Register(0),
+        Header::Transport,
+        IDENTIFIER,
+        3,
+    )
 }
 
 /// Ends the rule unless the packet is a VXLAN packet of an encrypted network.

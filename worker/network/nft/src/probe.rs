@@ -81,11 +81,7 @@ impl Prober {
 }
 
 fn family(is_ipv4: bool) -> AddressFamily {
-    if is_ipv4 {
-        AddressFamily::INET
-    } else {
-        AddressFamily::INET6
-    }
+    if is_ipv4 { AddressFamily::INET } else { AddressFamily::INET6 }
 }
 
 fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
@@ -120,9 +116,7 @@ fn packet(probe: &Probe, sequence: u32) -> Vec<u8> {
 
 /// The Internet checksum of an even number of bytes (RFC 1071).
 fn checksum(bytes: Vec<u8>) -> u16 {
-    let words = bytes
-        .chunks_exact(2)
-        .map(|word| u32::from(word[0]) << 8 | u32::from(word[1]));
+    let words = bytes.chunks_exact(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1]));
     let mut sum: u32 = words.sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);

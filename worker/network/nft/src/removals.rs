@@ -52,10 +52,7 @@ impl Removals {
                 Ok(None) => return notified,
                 // The kernel had no room for some notifications.
                 Err(_) => {
-                    return Notified {
-                        is_table_removed: true,
-                        is_firewall_changed: true,
-                    };
+                    return Notified { is_table_removed: true, is_firewall_changed: true };
                 }
             }
         }

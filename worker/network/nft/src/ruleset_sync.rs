@@ -141,8 +141,7 @@ impl RulesetSync {
             let maps = &mut self.base.table(name.0, &name.1).maps;
             for (map, added) in table.maps {
                 change_elements(&name, &map, &Elements::new(), &added.elements, &mut changes);
-                maps.entry(map)
-                    .and_modify(|it| it.elements.extend(added.elements));
+                maps.entry(map).and_modify(|it| it.elements.extend(added.elements));
             }
         }
         self.install(changes, &BTreeMap::new(), Shared::new(), None)
@@ -200,11 +199,7 @@ impl RulesetSync {
         let mut applied = match result {
             Ok(()) => {
                 self.base = base.unwrap_or_else(|| std::mem::take(&mut self.base));
-                Applied {
-                    changes: changes.len(),
-                    bytes,
-                    ..Applied::default()
-                }
+                Applied { changes: changes.len(), bytes, ..Applied::default() }
             }
             Err(error) if self.is_installed && !error.is_unexpected() => return Err(error),
             Err(_) => {
@@ -248,12 +243,7 @@ impl RulesetSync {
         let transaction = encode(&changes);
         let bytes = transaction.len();
         transaction.commit(&mut self.socket)?;
-        Ok(Applied {
-            changes: changes.len(),
-            bytes,
-            flows_forgotten: 0,
-            was_compared: true,
-        })
+        Ok(Applied { changes: changes.len(), bytes, flows_forgotten: 0, was_compared: true })
     }
 
     /// Returns the differences from the desired state. While the kernel resizes a map after many
@@ -269,10 +259,7 @@ impl RulesetSync {
             }
             last = Some(changes);
         }
-        Err(Error::Unstable {
-            what: "reading rules",
-            tries: READS_MAX,
-        })
+        Err(Error::Unstable { what: "reading rules", tries: READS_MAX })
     }
 
     /// Deletes the connections that have lost their other end. After an error, the next change
@@ -318,9 +305,7 @@ impl RulesetSync {
     pub(crate) fn verify(&mut self) -> Result<Difference> {
         let (base, services) = (self.base.clone(), self.services.clone());
         let changes = self.compare(&base, &services)?;
-        Ok(Difference(
-            changes.iter().map(TableChange::to_string).collect(),
-        ))
+        Ok(Difference(changes.iter().map(TableChange::to_string).collect()))
     }
 
     /// Restores the last applied state. Returns the differences.
@@ -329,9 +314,7 @@ impl RulesetSync {
         let changes = self.compare(&base, &services)?;
         encode(&changes).commit(&mut self.socket)?;
         self.is_installed = true;
-        Ok(Difference(
-            changes.iter().map(TableChange::to_string).collect(),
-        ))
+        Ok(Difference(changes.iter().map(TableChange::to_string).collect()))
     }
 
     /// Counts the objects in the kernel.
@@ -355,9 +338,7 @@ impl RulesetSync {
 
 /// A recreated table loses its services.
 fn is_rebuilding(changes: &[TableChange]) -> bool {
-    changes
-        .iter()
-        .any(|change| matches!(change.what, Operation::DropTable | Operation::AddTable))
+    changes.iter().any(|change| matches!(change.what, Operation::DropTable | Operation::AddTable))
 }
 
 fn changed_services(before: &Services, after: &Services) -> BTreeMap<Frontend, Option<Service>> {
@@ -427,17 +408,8 @@ fn plan_picker(
         (true, false) => Some(Operation::RemoveMap(picker.to_string())),
         (true, true) | (false, false) => None,
     };
-    changes.extend(what.map(|what| TableChange {
-        table: table.clone(),
-        what,
-    }));
-    plan_chain(
-        table,
-        &picker.to_string(),
-        chain(before).as_ref(),
-        chain(after).as_ref(),
-        changes,
-    );
+    changes.extend(what.map(|what| TableChange { table: table.clone(), what }));
+    plan_chain(table, &picker.to_string(), chain(before).as_ref(), chain(after).as_ref(), changes);
 }
 
 fn plan_chain(
@@ -451,10 +423,7 @@ fn plan_chain(
         change_chain(table, chain, before, after, changes);
     } else if before.is_some() {
         let chain = chain.to_owned();
-        for what in [
-            Operation::FlushChain(chain.clone()),
-            Operation::RemoveChain(chain),
-        ] {
+        for what in [Operation::FlushChain(chain.clone()), Operation::RemoveChain(chain)] {
             let table = table.clone();
             changes.push(TableChange { table, what });
         }
@@ -481,13 +450,7 @@ fn plan_one(
                 .filter(|other| other.picker == Some(picker))
                 .map_or_else(Elements::new, |other| other.backends.clone())
         };
-        change_elements(
-            &name,
-            &picker.to_string(),
-            &here(before),
-            &here(after),
-            changes,
-        );
+        change_elements(&name, &picker.to_string(), &here(before), &here(after), changes);
         if before.map(|b| b.picker) == after.map(|a| a.picker) {
             break;
         }

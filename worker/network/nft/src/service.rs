@@ -70,10 +70,7 @@ impl Frontend {
     /// A virtual IP with all its ports.
     #[must_use]
     pub fn address(address: IpAddr) -> Self {
-        Self {
-            address,
-            port: None,
-        }
+        Self { address, port: None }
     }
 
     /// A port of an address.
@@ -139,12 +136,7 @@ impl Backend {
     /// A remote backend with weight one and the port of the frontend.
     #[must_use]
     pub fn new(address: IpAddr) -> Self {
-        Self {
-            address,
-            port: None,
-            weight: 1,
-            is_local: false,
-        }
+        Self { address, port: None, weight: 1, is_local: false }
     }
 
     #[must_use]
@@ -179,10 +171,7 @@ impl Service {
     /// Creates a service with these backends.
     #[must_use]
     pub fn new(backends: impl IntoIterator<Item = Backend>) -> Self {
-        Self {
-            backends: backends.into_iter().collect(),
-            ..Self::default()
-        }
+        Self { backends: backends.into_iter().collect(), ..Self::default() }
     }
 
     /// Enables affinity by source address.
@@ -194,29 +183,19 @@ impl Service {
 
     /// Whether this address is a backend, regardless of its weight.
     pub(crate) fn has(&self, address: IpAddr) -> bool {
-        self.backends
-            .iter()
-            .any(|backend| backend.address == address)
+        self.backends.iter().any(|backend| backend.address == address)
     }
 
     /// Backends that receive new connections.
     pub(crate) fn serving(&self) -> Vec<&Backend> {
         let all = || self.backends.iter().filter(|backend| backend.weight > 0);
         let prefers = self.prefers_local && all().any(|backend| backend.is_local);
-        all()
-            .filter(|backend| backend.is_local || !prefers)
-            .collect()
+        all().filter(|backend| backend.is_local || !prefers).collect()
     }
 
     /// Checks for values that the kernel cannot represent.
     pub(crate) fn check(&self, frontend: &Frontend) -> Result<()> {
-        let invalid = |field, value: String, allowed| {
-            Err(Error::Invalid {
-                field,
-                value,
-                allowed,
-            })
-        };
+        let invalid = |field, value: String, allowed| Err(Error::Invalid { field, value, allowed });
         if frontend.port.is_some_and(|port| port.number == 0) {
             let allowed = "a port is 1 to 65535";
             return invalid("port of a frontend", "0".to_owned(), allowed);

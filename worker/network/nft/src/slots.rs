@@ -56,24 +56,16 @@ fn turns(backends: &[Backend]) -> Vec<Backend> {
 /// Divides the weights by their greatest common divisor, and scales them down if necessary. Every
 /// backend keeps at least one slot.
 fn shares(backends: &[Backend], total_max: usize) -> Vec<i64> {
-    let divisor = backends
-        .iter()
-        .fold(0, |divisor, backend| gcd(divisor, backend.weight))
-        .max(1);
-    let weights: Vec<u64> = backends
-        .iter()
-        .map(|backend| u64::from(backend.weight / divisor))
-        .collect();
+    let divisor = backends.iter().fold(0, |divisor, backend| gcd(divisor, backend.weight)).max(1);
+    let weights: Vec<u64> =
+        backends.iter().map(|backend| u64::from(backend.weight / divisor)).collect();
     let total: u64 = weights.iter().sum();
     let room = total_max.saturating_sub(backends.len()).max(1) as u64;
     weights
         .into_iter()
         .map(|weight| {
-            let scaled = if total <= total_max as u64 {
-                weight
-            } else {
-                (weight * room / total).max(1)
-            };
+            let scaled =
+                if total <= total_max as u64 { weight } else { (weight * room / total).max(1) };
             i64::try_from(scaled).expect("at most the number of slots")
         })
         .collect()
@@ -92,10 +84,8 @@ fn lookup_table(backends: &[Backend]) -> Vec<Backend> {
     let largest = TABLE_SIZES[TABLE_SIZES.len() - 1];
     let turns = turns_of(&shares(backends, largest));
     let wanted = backends.len() * SLOTS_PER_SHARE;
-    let size = TABLE_SIZES
-        .into_iter()
-        .find(|size| *size >= wanted.max(turns.len()))
-        .unwrap_or(largest);
+    let size =
+        TABLE_SIZES.into_iter().find(|size| *size >= wanted.max(turns.len())).unwrap_or(largest);
     let mut table: Vec<Option<Backend>> = vec![None; size];
     let mut walks: Vec<(usize, usize)> = backends
         .iter()

@@ -1,8 +1,5 @@
 //! Netlink sockets for nftables, each in one network namespace.
-#![allow(
-    unsafe_code,
-    reason = "a socket option and a request that no safe library offers"
-)]
+#![allow(unsafe_code, reason = "a socket option and a request that no safe library offers")]
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
@@ -60,12 +57,7 @@ impl Socket {
     /// Runs `work` in the socket's network namespace.
     pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
         let namespace = namespace_of(self.fd.as_fd());
-        inside(
-            namespace
-                .map_err(|source| Error::EnterNamespace { source })?
-                .as_fd(),
-            work,
-        )
+        inside(namespace.map_err(|source| Error::EnterNamespace { source })?.as_fd(), work)
     }
 
     fn new(groups: u32) -> io::Result<Self> {
@@ -82,29 +74,18 @@ impl Socket {
         // Kernels before 4.12 lack these options and only provide less detailed errors.
         let _ = set_netlink_option(fd.as_fd(), libc::NETLINK_EXT_ACK);
         let _ = set_netlink_option(fd.as_fd(), libc::NETLINK_CAP_ACK);
-        Ok(Self {
-            fd,
-            send_buffer_bytes: 0,
-        })
+        Ok(Self { fd, send_buffer_bytes: 0 })
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) -> Result<()> {
-        let sending = |source: io::Error| Error::Send {
-            bytes: bytes.len(),
-            source,
-        };
+        let sending = |source: io::Error| Error::Send { bytes: bytes.len(), source };
         let wanted = bytes.len() + 4096;
         if wanted > self.send_buffer_bytes {
             set_send_buffer_size(&self.fd, wanted).map_err(|errno| sending(errno.into()))?;
             self.send_buffer_bytes = wanted;
         }
         let sent = loop {
-            match sendto(
-                &self.fd,
-                bytes,
-                SendFlags::empty(),
-                &SocketAddrNetlink::new(0, 0),
-            ) {
+            match sendto(&self.fd, bytes, SendFlags::empty(), &SocketAddrNetlink::new(0, 0)) {
                 Err(Errno::INTR) => {}
                 Err(Errno::MSGSIZE) => {
                     return Err(sending(io::Error::other(
@@ -131,9 +112,7 @@ impl Socket {
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Ok(None),
                 Err(errno) => {
-                    return Err(Error::Receive {
-                        source: errno.into(),
-                    });
+                    return Err(Error::Receive { source: errno.into() });
                 }
             }
         }
@@ -158,11 +137,8 @@ fn inside<T: Send>(
     work: impl FnOnce() -> Result<T> + Send,
 ) -> Result<T> {
     let enter_and_work = || {
-        move_into_link_name_space(namespace, Some(LinkNameSpaceType::Network)).map_err(
-            |errno| Error::EnterNamespace {
-                source: errno.into(),
-            },
-        )?;
+        move_into_link_name_space(namespace, Some(LinkNameSpaceType::Network))
+            .map_err(|errno| Error::EnterNamespace { source: errno.into() })?;
         work()
     };
     std::thread::scope(|scope| {
@@ -198,17 +174,7 @@ fn set_netlink_option(fd: BorrowedFd<'_>, option: libc::c_int) -> io::Result<()>
     // SAFETY: the pointer and the length describe `on`, which outlives the call; the kernel only
     // reads it. The descriptor is open for as long as it is borrowed.
     let result = unsafe {
-        libc::setsockopt(
-            fd.as_raw_fd(),
-            libc::SOL_NETLINK,
-            option,
-            (&raw const on).cast(),
-            length,
-        )
+        libc::setsockopt(fd.as_raw_fd(), libc::SOL_NETLINK, option, (&raw const on).cast(), length)
     };
-    if result == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -104,8 +104,7 @@ impl SourceGuard {
     /// are not affected.
     pub fn replace(&mut self, prefix: &str, policy: &PortPolicy) -> Result<Applied> {
         check(policy)?;
-        self.forwarder
-            .replace(rules(prefix, policy), Services::new())
+        self.forwarder.replace(rules(prefix, policy), Services::new())
     }
 
     /// Adds ports to the policy of [`Self::replace`]. The time does not depend on the number of the others.
@@ -126,9 +125,7 @@ impl SourceGuard {
 
 fn check(policy: &PortPolicy) -> Result<()> {
     let ports = policy.senders.iter().map(|sender| &sender.port);
-    ports
-        .chain(&policy.ingress_ports)
-        .try_for_each(|port| check_interface(port))
+    ports.chain(&policy.ingress_ports).try_for_each(|port| check_interface(port))
 }
 
 fn sets(policy: &PortPolicy) -> Ruleset {
@@ -172,19 +169,18 @@ fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
 }
 
 fn shape(fields: &[u32], length: u32) -> Shape {
-    let key = Format {
-        print_as: print_as::joined(fields),
-        length,
-    };
+    let key = Format { print_as: print_as::joined(fields), length };
     let value = ValueShape::Nothing;
     Shape { key, value }
 }
 
 /// The most frequent types come first. Only IP and ARP pass; VLAN tags, for example, are dropped.
 fn arriving(prefix: &str) -> Vec<Expressions> {
-    let other_port = Expressions::default()
-        .meta(Register(0), Meta::InputName)
-        .compare(Register(0), Compare::Different, prefix.as_bytes());
+    let other_port = Expressions::default().meta(Register(0), Meta::InputName).compare(
+        Register(0),
+        Compare::Different,
+        prefix.as_bytes(),
+    );
     let to_icmpv6 = is_ipv6().protocol_is(Register(0), PROTOCOL_ICMPV6);
     // Also drops packets whose protocol the kernel cannot find behind extension headers.
     let other_ipv6 = || {
@@ -213,9 +209,11 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
 /// Frames between a port and the node itself do not pass this hook. Address resolution is not needed on
 /// the ingress network, because nodes and tasks have permanent neighbor entries.
 fn between_ports() -> Vec<Expressions> {
-    let other_port = Expressions::default()
-        .meta(Register(0), Meta::InputName)
-        .contains(INGRESS, Register(0), true);
+    let other_port = Expressions::default().meta(Register(0), Meta::InputName).contains(
+        INGRESS,
+        Register(0),
+        true,
+    );
     // The port matters too, because the bridge floods frames for unknown MAC addresses.
     let (header, offset) = ETHERNET_DESTINATION;
     let to_router = Expressions::default()
@@ -317,9 +315,11 @@ fn is_sender(
 /// Ends the rule unless the port may pass on packets of others.
 fn is_router(rule: Expressions) -> Expressions {
     let (header, offset) = ETHERNET_SOURCE;
-    rule.meta(Register(0), Meta::InputName)
-        .payload(Register(4), header, offset, 6)
-        .contains(ROUTERS, Register(0), false)
+    rule.meta(Register(0), Meta::InputName).payload(Register(4), header, offset, 6).contains(
+        ROUTERS,
+        Register(0),
+        false,
+    )
 }
 
 fn is_icmpv6(rule: Expressions, kind: u8) -> Expressions {

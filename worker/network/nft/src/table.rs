@@ -16,14 +16,8 @@ pub(crate) enum Family {
 }
 
 impl Family {
-    pub(crate) const ALL: [Self; 6] = [
-        Self::Inet,
-        Self::V4,
-        Self::Arp,
-        Self::Netdev,
-        Self::Bridge,
-        Self::V6,
-    ];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Inet, Self::V4, Self::Arp, Self::Netdev, Self::Bridge, Self::V6];
 
     pub(crate) fn number(self) -> u8 {
         self as u8
@@ -141,12 +135,7 @@ impl Hook {
     pub(crate) const EGRESS: u32 = 1;
 
     pub(crate) fn new(kind: &str, number: u32, priority: i32) -> Self {
-        Self {
-            kind: kind.to_owned(),
-            number,
-            priority,
-            device: None,
-        }
+        Self { kind: kind.to_owned(), number, priority, device: None }
     }
 }
 

@@ -72,12 +72,7 @@ impl Transaction {
     pub(crate) fn new() -> Self {
         let mut bytes = Vec::with_capacity(4096);
         write_message(&mut bytes, BATCH_BEGIN, 0, 0, 0, NFTABLES, |_| {});
-        Self {
-            bytes,
-            sequence: 0,
-            last_start: 0,
-            last_id: 0,
-        }
+        Self { bytes, sequence: 0, last_start: 0, last_id: 0 }
     }
 
     /// Returns an ID for a map in this transaction, which the kernel requires.
@@ -146,11 +141,7 @@ impl Transaction {
 
     fn error_in(&self, response: &Response<'_>) -> Option<Error> {
         let (source, explanation) = response.error()?;
-        Some(Error::Rejected {
-            step: self.describe(response.sequence),
-            explanation,
-            source,
-        })
+        Some(Error::Rejected { step: self.describe(response.sequence), explanation, source })
     }
 
     /// Describes the change with this sequence number.
@@ -221,9 +212,7 @@ pub(crate) struct Response<'a> {
 impl Response<'_> {
     /// Table family of the message.
     pub(crate) fn family(&self) -> Option<Family> {
-        Family::ALL
-            .into_iter()
-            .find(|family| family.number() == self.family)
+        Family::ALL.into_iter().find(|family| family.number() == self.family)
     }
 
     /// Returns the error of this message, unless it is an acknowledgment.
@@ -262,20 +251,10 @@ impl<'a> Iterator for Responses<'a> {
         let message = self.0.get(..length)?;
         let kind = half(4);
         let family = message.get(16).copied().unwrap_or(0);
-        let skip = if kind == NLMSG_ERROR || kind == NLMSG_DONE {
-            16
-        } else {
-            HEADER_BYTES
-        };
+        let skip = if kind == NLMSG_ERROR || kind == NLMSG_DONE { 16 } else { HEADER_BYTES };
         let body = message.get(skip..)?;
         self.0 = self.0.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(Response {
-            kind,
-            flags: half(6),
-            sequence: word(8),
-            family,
-            body,
-        })
+        Some(Response { kind, flags: half(6), sequence: word(8), family, body })
     }
 }
 
@@ -337,11 +316,7 @@ fn read_dump(
                     if source.raw_os_error() == Some(libc::EINTR) {
                         return Ok(false);
                     }
-                    return Err(Error::Rejected {
-                        step: what.to_owned(),
-                        explanation,
-                        source,
-                    });
+                    return Err(Error::Rejected { step: what.to_owned(), explanation, source });
                 }
                 _ => each(Some(response))?,
             }
@@ -371,11 +346,7 @@ pub(crate) fn request(
             }
             return response.error().map_or(Ok(()), |(source, explanation)| {
                 let step = what.to_owned();
-                Err(Error::Rejected {
-                    step,
-                    explanation,
-                    source,
-                })
+                Err(Error::Rejected { step, explanation, source })
             });
         }
     }

@@ -60,11 +60,7 @@ impl Client {
             is_last_request: false,
             is_half_closed: false,
         };
-        Self {
-            activity: Mutex::new(activity),
-            go_away: Notify::new(),
-            abort: OnceLock::new(),
-        }
+        Self { activity: Mutex::new(activity), go_away: Notify::new(), abort: OnceLock::new() }
     }
 
     pub(crate) fn open_request(self: &Arc<Self>, is_http2: bool) -> OpenRequest {

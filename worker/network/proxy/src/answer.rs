@@ -63,11 +63,7 @@ pub(crate) fn answer(
     let mut plan = plan(state, peer, request);
     async move {
         let result = match &mut plan {
-            Ok(Plan::Forward {
-                forward,
-                is_https,
-                solution,
-            }) => {
+            Ok(Plan::Forward { forward, is_https, solution }) => {
                 let response = fetch(forward, *is_https);
                 match solution.take() {
                     None => response.await,
@@ -77,10 +73,8 @@ pub(crate) fn answer(
             Ok(Plan::Respond(response)) => Ok(std::mem::take(response)),
             Err(refusal) => Err(*refusal),
         };
-        let is_broken = matches!(
-            result,
-            Err(Refusal::Body | Refusal::SlowUpload | Refusal::Connect)
-        );
+        let is_broken =
+            matches!(result, Err(Refusal::Body | Refusal::SlowUpload | Refusal::Connect));
         let mut response =
             result.unwrap_or_else(|refusal| text(refusal.status(), format!("{refusal}\n")));
         let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
@@ -90,14 +84,10 @@ pub(crate) fn answer(
         response.body_mut().request = Some(open);
         if switches && let Some(client) = upgrade {
             let task = hyper::upgrade::on(&mut response);
-            state
-                .tracker
-                .spawn(relay(client, task, std::mem::take(response.body_mut())));
+            state.tracker.spawn(relay(client, task, std::mem::take(response.body_mut())));
         } else if is_http1 && (is_broken || state.is_retired.load(Relaxed)) {
             // Unlike closing an idle connection, this cannot cross the client's next request.
-            response
-                .headers_mut()
-                .insert(CONNECTION, HeaderValue::from_static("close"));
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)
     }
@@ -163,11 +153,7 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         number,
         start: Instant::now(),
     };
-    Ok(Plan::Forward {
-        forward,
-        is_https,
-        solution,
-    })
+    Ok(Plan::Forward { forward, is_https, solution })
 }
 
 /// Whether a connection with TLS may serve a host. Browsers use one connection for all hosts of its certificate.
@@ -183,11 +169,7 @@ fn is_covered(state: &State, routes: &Routes, peer: &Peer, host: &Host) -> bool 
 
 /// The answer if the path is that of an ACME challenge, and the swarm orders the certificate of the host.
 fn solution(state: &State, host: &Host, path: &str) -> Result<Option<String>, Refusal> {
-    let token = if host.has_acme {
-        target::challenge(path)?
-    } else {
-        None
-    };
+    let token = if host.has_acme { target::challenge(path)? } else { None };
     let solve = |token| match &*state.keys.load().thumbprint {
         "" => Err(Refusal::NoCertificate),
         thumbprint => Ok(format!("{token}.{thumbprint}")),
@@ -219,8 +201,7 @@ fn outgoing(
         && headers::expects_continue(&head.headers);
     headers::rewrite_request(&mut head.headers, origin)?;
     if awaits_consent {
-        head.headers
-            .insert(EXPECT, HeaderValue::from_static("100-continue"));
+        head.headers.insert(EXPECT, HeaderValue::from_static("100-continue"));
     }
     if spec.strip && !spec.path.is_empty() {
         headers::add_prefix(&mut head.headers, &spec.path);
@@ -229,8 +210,7 @@ fn outgoing(
     head.version = Version::HTTP_11;
     if body.size_hint().exact().is_none() {
         // Otherwise hyper would drop the body of a GET request.
-        head.headers
-            .insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     } else if let Some(protocol) = protocol {
         headers::set_upgrade(&mut head.headers, protocol);
     }
@@ -256,15 +236,10 @@ fn draw(route: &Route, head: &Parts, visitor: IpAddr) -> (Decision, u64) {
     let source = service.hashes_source.then(|| hash_address(visitor));
     let decision = service.trial.as_ref().map(|trial| {
         // With affinity, a client that ignores cookies must stay on its side too.
-        let drawn = source
-            .filter(|_| !trial.is_shadow)
-            .unwrap_or_else(rand::random);
+        let drawn = source.filter(|_| !trial.is_shadow).unwrap_or_else(rand::random);
         trial::decide(trial, &head.headers, (drawn % 100) as u32)
     });
-    (
-        decision.unwrap_or_default(),
-        source.unwrap_or_else(rand::random),
-    )
+    (decision.unwrap_or_default(), source.unwrap_or_else(rand::random))
 }
 
 async fn fetch(forward: &mut Forward, is_tls: bool) -> Result<Response<Download>, Refusal> {
@@ -316,8 +291,6 @@ fn redirect(host: &str, port: u32, uri: &Uri) -> Result<Response<Download>, Refu
 fn text(status: StatusCode, text: String) -> Response<Download> {
     let mut response = Response::new(Download::from_text(text));
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     response
 }

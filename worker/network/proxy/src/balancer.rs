@@ -24,9 +24,8 @@ impl Balancer {
             return Arc::clone(same);
         }
         let known = previous.into_iter().flat_map(|previous| previous.tasks());
-        let known: HashMap<_, _> = known
-            .map(|task| ((&task.id, task.address.to_bits()), task))
-            .collect();
+        let known: HashMap<_, _> =
+            known.map(|task| ((&task.id, task.address.to_bits()), task)).collect();
         let mut sides = [Vec::new(), Vec::new()];
         for backend in &spec.tasks {
             let task = match known.get(&(&backend.task, backend.address)) {
@@ -35,24 +34,16 @@ impl Balancer {
             };
             sides[usize::from(backend.is_candidate && spec.trial.is_some())].push(task);
         }
-        let others = spec
-            .tasks
-            .iter()
-            .filter(|backend| !backend.other_routes.is_empty());
+        let others = spec.tasks.iter().filter(|backend| !backend.other_routes.is_empty());
         let other_routes =
             others.map(|backend| (backend.task.clone(), backend.other_routes.clone()));
-        Arc::new(Self {
-            other_routes: other_routes.collect(),
-            spec,
-            sides,
-        })
+        Arc::new(Self { other_routes: other_routes.collect(), spec, sides })
     }
 
     /// A route with the port and protocol that this task has for it.
     pub(crate) fn route_for<'r>(&'r self, task: &Task, route: &'r Route) -> &'r Route {
         let mut own = self.other_routes.get(&task.id).into_iter().flatten();
-        own.find(|own| own.host == route.host && own.path == route.path)
-            .unwrap_or(route)
+        own.find(|own| own.host == route.host && own.path == route.path).unwrap_or(route)
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
@@ -95,28 +86,17 @@ impl Balancer {
         }
         let rank = |task: &Task, is_candidate: bool| {
             let shares_node = failed.iter().any(|failed| failed.node == task.node);
-            (
-                task.is_lost(),
-                is_candidate != side,
-                task.is_silent(),
-                shares_node,
-            )
+            (task.is_lost(), is_candidate != side, task.is_silent(), shares_node)
         };
         let ranked: Vec<_> = [side, !side]
             .into_iter()
             .take(1 + usize::from(decision.falls_back))
-            .flat_map(|side| {
-                self.sides[usize::from(side)]
-                    .iter()
-                    .map(move |task| (task, side))
-            })
+            .flat_map(|side| self.sides[usize::from(side)].iter().map(move |task| (task, side)))
             .filter(|(task, _)| !failed.iter().any(|failed| Arc::ptr_eq(failed, task)))
             .map(|(task, side)| ((rank(task, side), side), task))
             .collect();
         let best = ranked.iter().map(|&(rank, _)| rank).min()?;
-        let tasks = ranked
-            .into_iter()
-            .filter_map(|(rank, task)| (rank == best).then_some(task));
+        let tasks = ranked.into_iter().filter_map(|(rank, task)| (rank == best).then_some(task));
         let task = if self.spec.hashes_source {
             // Rendezvous hashing: a task that comes or goes moves only its own clients.
             tasks.max_by_key(|task| mix(task.hash ^ number))?
@@ -144,30 +124,14 @@ mod tests {
 
     fn balancer(tasks: u32, hashes_source: bool) -> Arc<Balancer> {
         let tasks = (0..tasks)
-            .map(|number| proxy_client::Backend {
-                task: number.to_string(),
-                ..Default::default()
-            })
+            .map(|number| proxy_client::Backend { task: number.to_string(), ..Default::default() })
             .collect();
-        Balancer::new(
-            RoutedService {
-                tasks,
-                hashes_source,
-                ..Default::default()
-            },
-            None,
-        )
+        Balancer::new(RoutedService { tasks, hashes_source, ..Default::default() }, None)
     }
 
     fn selections(balancer: &Balancer) -> impl Iterator<Item = String> {
-        (0..1000).map(|seed| {
-            balancer
-                .select(Decision::default(), mix(seed), &[])
-                .unwrap()
-                .0
-                .id
-                .clone()
-        })
+        (0..1000)
+            .map(|seed| balancer.select(Decision::default(), mix(seed), &[]).unwrap().0.id.clone())
     }
 
     #[test]
@@ -180,10 +144,8 @@ mod tests {
     #[test]
     fn new_task_takes_only_its_share_of_sources() {
         let (before, after) = (balancer(3, true), balancer(4, true));
-        let moved: Vec<_> = selections(&before)
-            .zip(selections(&after))
-            .filter(|(old, new)| old != new)
-            .collect();
+        let moved: Vec<_> =
+            selections(&before).zip(selections(&after)).filter(|(old, new)| old != new).collect();
         assert!((200..300).contains(&moved.len()) && moved.iter().all(|(_, new)| new == "3"));
     }
 }

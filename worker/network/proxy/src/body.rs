@@ -78,16 +78,13 @@ impl Body for Download {
         }
         self.awaits_task = frame.is_pending();
         let frame = ready!(frame);
-        self.has_ended = frame
-            .as_ref()
-            .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
+        self.has_ended =
+            frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.source
-            .as_ref()
-            .map_or(self.text.is_none(), |source| source.body.is_end_stream())
+        self.source.as_ref().map_or(self.text.is_none(), |source| source.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -102,17 +99,12 @@ impl Drop for Download {
     /// A connection is only used again after both bodies were complete.
     fn drop(&mut self) {
         // The client has given up on a response that hangs.
-        if let Some(tally) = self
-            .tally
-            .take_if(|tally| self.awaits_task && !tally.is_endless)
-        {
+        if let Some(tally) = self.tally.take_if(|tally| self.awaits_task && !tally.is_endless) {
             tally.fail();
         }
         if let Some(source) = self.source.take()
             && (self.has_ended || source.body.is_end_stream())
-            && source
-                .upload
-                .is_none_or(|upload| lock(&upload).0 == Stage::Complete)
+            && source.upload.is_none_or(|upload| lock(&upload).0 == Stage::Complete)
             && !source.link.is_closed()
         {
             match source.login {
@@ -140,20 +132,10 @@ impl Tally {
     ) -> Option<Self> {
         let kind = response.headers().get(CONTENT_TYPE);
         let is_stream = kind.is_some_and(|kind| {
-            let streams = [
-                "text/event-stream",
-                "application/grpc",
-                "multipart/x-mixed-replace",
-            ];
-            streams
-                .iter()
-                .any(|stream| kind.as_bytes().starts_with(stream.as_bytes()))
+            let streams = ["text/event-stream", "application/grpc", "multipart/x-mixed-replace"];
+            streams.iter().any(|stream| kind.as_bytes().starts_with(stream.as_bytes()))
         });
-        let tally = Self {
-            counters: Arc::clone(counters),
-            candidate,
-            is_endless: is_stream,
-        };
+        let tally = Self { counters: Arc::clone(counters), candidate, is_endless: is_stream };
         if response.status().is_server_error() {
             return None;
         }
@@ -166,11 +148,7 @@ impl Tally {
 
     fn fail(self) {
         // The late failures of a withdrawn version must not end the trial of the next one.
-        if !self
-            .candidate
-            .as_ref()
-            .is_some_and(|task| task.is_removed())
-        {
+        if !self.candidate.as_ref().is_some_and(|task| task.is_removed()) {
             let counters = &self.counters[usize::from(self.candidate.is_some())];
             counters.count_other_error();
         }
@@ -179,7 +157,5 @@ impl Tally {
 
 /// Whether these headers or trailers end a gRPC call with an error.
 fn is_grpc_error(headers: &HeaderMap) -> bool {
-    headers
-        .get("grpc-status")
-        .is_some_and(|status| status != "0")
+    headers.get("grpc-status").is_some_and(|status| status != "0")
 }

@@ -32,10 +32,7 @@ pub(crate) struct Admission<'a> {
 
 impl Clients {
     pub(crate) fn new(count_max: usize) -> Self {
-        Self {
-            count_max,
-            list: Mutex::default(),
-        }
+        Self { count_max, list: Mutex::default() }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -51,11 +48,7 @@ impl Clients {
         list.last_id += 1;
         let (id, client) = (list.last_id, Arc::new(Client::new(now)));
         list.open.insert(id, Arc::clone(&client));
-        Some(Admission {
-            client,
-            clients: self,
-            id,
-        })
+        Some(Admission { client, clients: self, id })
     }
 
     /// Enforces the time limits. One pass over all costs less than a timer for each request.
@@ -85,9 +78,7 @@ impl List {
             }
             self.search_at = Some(now + SEARCH_INTERVAL);
             let open = self.open.iter();
-            self.idle = open
-                .filter_map(|(&id, client)| Some((client.idle_since()?, id)))
-                .collect();
+            self.idle = open.filter_map(|(&id, client)| Some((client.idle_since()?, id))).collect();
             self.idle.sort_unstable_by(|a, b| b.cmp(a));
         }
     }
@@ -109,10 +100,7 @@ mod tests {
         let admit = |second| clients.admit(start + Duration::from_secs(second));
         let [busy, old, young] = [0, 1, 2].map(|second| admit(second).unwrap());
         let mut tasks = tokio::task::JoinSet::<()>::new();
-        old.client
-            .abort
-            .set(tasks.spawn(std::future::pending()))
-            .unwrap();
+        old.client.abort.set(tasks.spawn(std::future::pending())).unwrap();
         let _request = busy.client.open_request(false);
         let new = admit(3).unwrap();
         assert!(!lock(&clients.list).open.contains_key(&old.id));

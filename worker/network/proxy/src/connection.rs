@@ -71,9 +71,7 @@ pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Op
             continue;
         };
         let (client, address) = (Arc::clone(&admission.client), peer.ip().to_canonical());
-        let task = state
-            .tracker
-            .spawn(serve(state, stream, address, tls.clone(), admission));
+        let task = state.tracker.spawn(serve(state, stream, address, tls.clone(), admission));
         client.abort.get_or_init(|| task.abort_handle());
     }
 }
@@ -105,12 +103,8 @@ async fn serve(
         // hyper and tokio would move the large future several times.
         Box::pin(answer(state, &peer, request, open))
     });
-    let stream = TokioIo::new(Watched {
-        stream,
-        admission,
-        is_blocked: false,
-        is_lingering: false,
-    });
+    let stream =
+        TokioIo::new(Watched { stream, admission, is_blocked: false, is_lingering: false });
     let mut connection = pin!(HTTP.serve_connection_with_upgrades(stream, service));
     tokio::select! {
         biased;

@@ -19,16 +19,12 @@ impl Counters {
         self.responses[class - 1].fetch_add(1, Relaxed);
         let bucket = DURATION_BOUNDS.partition_point(|&bound| bound < duration.as_secs_f64());
         self.buckets[bucket].fetch_add(1, Relaxed);
-        self.duration_us
-            .fetch_add(duration.as_micros() as u64, Relaxed);
+        self.duration_us.fetch_add(duration.as_micros() as u64, Relaxed);
     }
 
     /// Counts a request whose client has given up before the response, with the status that nginx logs for it.
     pub(crate) fn count_abandoned(&self, duration: Duration) {
-        self.count(
-            StatusCode::from_u16(499).expect("it has three digits"),
-            duration,
-        );
+        self.count(StatusCode::from_u16(499).expect("it has three digits"), duration);
         self.count_other_error();
     }
 

@@ -35,10 +35,8 @@ const FRESH_MAX: Duration = Duration::from_secs(1);
 
 /// After these times without a response, the connection becomes impatient, and patient again. Most
 /// responses come earlier, and cost no system call.
-const IMPATIENCE: [(Duration, bool); 2] = [
-    (Duration::from_millis(300), true),
-    (Duration::from_secs(3), false),
-];
+const IMPATIENCE: [(Duration, bool); 2] =
+    [(Duration::from_millis(300), true), (Duration::from_secs(3), false)];
 
 /// A request as tasks with HTTP/1.1 receive it.
 pub(crate) struct Outgoing {
@@ -74,11 +72,7 @@ impl Outgoing {
     ) -> Result<Response<Download>, Failure> {
         let load = Load::new(task);
         let upload = self.body.as_ref().and_then(Upload::progress);
-        let age_max = if self.is_repeatable {
-            IDLE_TIMEOUT
-        } else {
-            FRESH_MAX
-        };
+        let age_max = if self.is_repeatable { IDLE_TIMEOUT } else { FRESH_MAX };
         let kept = self.login.as_mut().and_then(|login| login.kept.take());
         let mut idle = match kept.filter(|kept| Arc::ptr_eq(&kept.task, task)) {
             Some(kept) => Box::pin(kept.link.ready_for(route)).await,
@@ -127,10 +121,7 @@ impl Outgoing {
         if route.h2c {
             to_http2(&mut head).ok_or(Failure::Refused(Refusal::Host))?;
         }
-        let body = self
-            .body
-            .take_if(|_| !self.is_repeatable)
-            .unwrap_or_default();
+        let body = self.body.take_if(|_| !self.is_repeatable).unwrap_or_default();
         let mut request = Request::from_parts(head, body);
         if request.headers().contains_key(EXPECT) {
             Upload::await_consent(&mut request);
@@ -180,11 +171,7 @@ impl Outgoing {
     /// A task may only switch to the protocol that was requested.
     fn accepts(&self, response: &Response<Incoming>) -> bool {
         if response.status().is_informational() {
-            let protocols = self
-                .head
-                .headers
-                .get(UPGRADE)
-                .zip(response.headers().get(UPGRADE));
+            let protocols = self.head.headers.get(UPGRADE).zip(response.headers().get(UPGRADE));
             return protocols.is_some_and(|(ours, theirs)| {
                 ours.as_bytes().eq_ignore_ascii_case(theirs.as_bytes())
             });
@@ -198,12 +185,7 @@ impl Failure {
     pub(crate) fn is_silence(&self) -> bool {
         std::iter::successors(self.source(), |&error| error.source())
             .filter_map(|error| error.downcast_ref::<io::Error>())
-            .any(|error| {
-                matches!(
-                    error.kind(),
-                    ErrorKind::TimedOut | ErrorKind::HostUnreachable
-                )
-            })
+            .any(|error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable))
     }
 }
 

@@ -109,11 +109,7 @@ impl Forward {
     fn select(&self, failed: &[Arc<Task>]) -> Option<(Arc<Task>, bool)> {
         if failed.is_empty() {
             let service = &self.route.service;
-            let kept = self
-                .request
-                .login
-                .as_ref()
-                .and_then(|login| login.kept.as_ref());
+            let kept = self.request.login.as_ref().and_then(|login| login.kept.as_ref());
             let known = kept.and_then(|kept| service.select_again(self.decision, &kept.task));
             return known.or_else(|| service.select(self.decision, self.number, failed));
         }
@@ -122,10 +118,7 @@ impl Forward {
         }
         // Time has passed, and other services may have the addresses of the earlier table.
         let routes = self.state.routes.load();
-        routes
-            .services
-            .get(&self.route.service.spec.id)?
-            .select(self.decision, self.number, failed)
+        routes.services.get(&self.route.service.spec.id)?.select(self.decision, self.number, failed)
     }
 
     /// Returns to a slow task after all others have failed.
@@ -183,29 +176,18 @@ impl Forward {
     /// Sends a copy to a candidate, if the request only reads and the limit allows it.
     pub(crate) fn shadow(&self) {
         let head = &self.request.head;
-        let decision = Decision {
-            is_candidate: true,
-            ..Decision::default()
-        };
+        let decision = Decision { is_candidate: true, ..Decision::default() };
         if matches!(head.method, Method::GET | Method::HEAD)
             && self.request.is_repeatable
             && self.request.login.is_none()
             && !head.headers.contains_key(UPGRADE)
-            && self
-                .route
-                .service
-                .select(decision, self.number, &[])
-                .is_some()
+            && self.route.service.select(decision, self.number, &[]).is_some()
             && let Ok(permit) = self.state.copies.try_acquire()
         {
             let mut head = head.clone();
             head.headers.insert(SHADOW, HeaderValue::from_static("1"));
-            let request = Outgoing {
-                head,
-                body: Some(Upload::default()),
-                login: None,
-                ..self.request
-            };
+            let request =
+                Outgoing { head, body: Some(Upload::default()), login: None, ..self.request };
             let copy = Self {
                 route: Arc::clone(&self.route),
                 request,

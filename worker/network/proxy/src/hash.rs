@@ -11,9 +11,7 @@ pub(crate) fn hash_address(address: IpAddr) -> u64 {
 
 /// A hash on which all nodes and releases agree.
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(1, |hash, &byte| mix(hash ^ u64::from(byte)))
+    bytes.iter().fold(1, |hash, &byte| mix(hash ^ u64::from(byte)))
 }
 
 /// One step of SplitMix64.

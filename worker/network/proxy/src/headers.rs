@@ -40,9 +40,7 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
         return Err(Refusal::Body);
     }
     // hyper only limits its buffer, which the last read can exceed.
-    let sizes = headers
-        .iter()
-        .map(|(name, value)| name.as_str().len() + value.len());
+    let sizes = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
     if sizes.sum::<usize>() > BYTES_MAX as usize {
         return Err(Refusal::LargeHeaders);
     }
@@ -58,9 +56,7 @@ pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(
     }
     let scheme = HeaderValue::from_static(if origin.is_tls { "https" } else { "http" });
     headers.entry(FORWARDED_PROTO).or_insert(scheme);
-    headers
-        .entry(FORWARDED_HOST)
-        .or_insert_with(|| origin.authority.clone());
+    headers.entry(FORWARDED_HOST).or_insert_with(|| origin.authority.clone());
     if !headers.contains_key(FORWARDED_PORT) {
         let host = headers.get(FORWARDED_HOST).unwrap_or(origin.authority);
         let default = || HeaderValue::from_static(if origin.is_tls { "443" } else { "80" });
@@ -83,9 +79,7 @@ fn port(authority: &HeaderValue) -> Option<HeaderValue> {
 
 /// Tells the task which prefix was removed from the path, after that of a trusted proxy.
 pub(crate) fn add_prefix(headers: &mut HeaderMap, prefix: &str) {
-    let outer = headers
-        .get(FORWARDED_PREFIX)
-        .map_or(&[][..], HeaderValue::as_bytes);
+    let outer = headers.get(FORWARDED_PREFIX).map_or(&[][..], HeaderValue::as_bytes);
     let outer = outer.strip_suffix(b"/").unwrap_or(outer);
     if let Ok(joined) = HeaderValue::try_from([outer, prefix.as_bytes()].concat()) {
         headers.insert(FORWARDED_PREFIX, joined);
@@ -96,9 +90,7 @@ pub(crate) fn add_prefix(headers: &mut HeaderMap, prefix: &str) {
 pub(crate) fn was_https(headers: &HeaderMap) -> bool {
     let first = elements(headers, &FORWARDED_PROTO, b',').next();
     first.is_some_and(|scheme| {
-        [&b"https"[..], b"wss"]
-            .iter()
-            .any(|secure| scheme.eq_ignore_ascii_case(secure))
+        [&b"https"[..], b"wss"].iter().any(|secure| scheme.eq_ignore_ascii_case(secure))
     })
 }
 
@@ -137,12 +129,8 @@ pub fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocol = headers.get(UPGRADE)?;
     let name = protocol.to_str().ok()?.to_ascii_lowercase();
     let is_allowed = has_element(headers, &CONNECTION, b"upgrade")
-        && name
-            .bytes()
-            .all(|byte| is_word(byte) || b"./".contains(&byte))
-        && !["h2", "http", "tls"]
-            .iter()
-            .any(|carrier| name.starts_with(carrier));
+        && name.bytes().all(|byte| is_word(byte) || b"./".contains(&byte))
+        && !["h2", "http", "tls"].iter().any(|carrier| name.starts_with(carrier));
     is_allowed.then(|| protocol.clone())
 }
 

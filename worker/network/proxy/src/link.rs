@@ -77,11 +77,8 @@ impl Link {
             () = gives_up => return Err(ErrorKind::TimedOut.into()),
         };
         set_options(&stream)?;
-        let socket = Socket {
-            stream: Arc::new(Mutex::new(stream)),
-            is_refused: false,
-            is_read: false,
-        };
+        let socket =
+            Socket { stream: Arc::new(Mutex::new(stream)), is_refused: false, is_read: false };
         let stream = TokioIo::new(socket.clone());
         let (sender, driver) = if route.h2c {
             let (sender, driver) = http2::Builder::new(TokioExecutor::new())
@@ -104,12 +101,7 @@ impl Link {
                 .map_err(io::Error::other)?;
             (Sender::Http1(sender), tracker.spawn(driver.with_upgrades()))
         };
-        Ok(Self {
-            sender,
-            port: route.port,
-            socket,
-            driver: AbortOnDropHandle::new(driver),
-        })
+        Ok(Self { sender, port: route.port, socket, driver: AbortOnDropHandle::new(driver) })
     }
 
     pub(crate) fn is_ready_for(&self, route: &Route) -> bool {
@@ -202,10 +194,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         let result = ready!(Pin::new(&mut *lock(&self.stream)).poll_write_vectored(cx, slices));
         self.is_refused = result.as_ref().is_err_and(|error| {
-            matches!(
-                error.kind(),
-                ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
-            )
+            matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
         });
         if self.is_refused && !self.is_read {
             return Poll::Pending;

@@ -44,13 +44,8 @@ impl Logins {
         let is_own = |kept: &Kept| kept.visitor.as_ref() == visitor && is_of_service(&kept.task);
         let kept = all.iter().position(is_own).map(|index| all.remove(index));
         let logs_in = headers.get_all(AUTHORIZATION).iter().any(is_of_connection);
-        (logs_in || kept.is_some()).then(|| {
-            Box::new(Login {
-                logins: Arc::clone(self),
-                visitor: visitor.cloned(),
-                kept,
-            })
-        })
+        (logs_in || kept.is_some())
+            .then(|| Box::new(Login { logins: Arc::clone(self), visitor: visitor.cloned(), kept }))
     }
 }
 
@@ -61,11 +56,7 @@ impl Login {
         if all.len() == KEPT_MAX {
             all.remove(0);
         }
-        all.push(Kept {
-            visitor: self.visitor,
-            task,
-            link,
-        });
+        all.push(Kept { visitor: self.visitor, task, link });
     }
 }
 

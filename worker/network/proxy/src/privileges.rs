@@ -20,23 +20,12 @@ pub(crate) fn give_up() -> Result<()> {
         tolerate(Errno::INVAL, set_thread_res_uid(uid, uid, uid))?;
     }
     let none = CapabilitySet::empty();
-    set_capabilities(
-        None,
-        CapabilitySets {
-            effective: none,
-            permitted: none,
-            inheritable: none,
-        },
-    )?;
+    set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
     set_no_new_privs(true)?;
     // Changing the user has reset this to the system's default.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)
 }
 
 fn tolerate(expected: Errno, result: Result<()>) -> Result<()> {
-    if result == Err(expected) {
-        Ok(())
-    } else {
-        result
-    }
+    if result == Err(expected) { Ok(()) } else { result }
 }

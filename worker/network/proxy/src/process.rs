@@ -54,10 +54,7 @@ struct Process {
 ///
 /// Returns immediately in the started process. Its child serves and is not waited for.
 pub fn main(arguments: &[OsString]) -> Result<()> {
-    let words: Vec<_> = arguments
-        .iter()
-        .map(|word| word.to_str().unwrap_or_default())
-        .collect();
+    let words: Vec<_> = arguments.iter().map(|word| word.to_str().unwrap_or_default()).collect();
     let (socket, release) = match words[..] {
         ["--socket", _, "--release", _] => return Ok(detach::start_again(PROGRAM)?),
         ["--socket", _, "--release", release, detach::DETACHED] => {
@@ -68,9 +65,7 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
     let first = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
     let control = fd_socket::bind(socket)
         .with_context(|| format!("failed to listen on {}", socket.display()));
-    let control = privileges::give_up()
-        .context("failed to give up privileges")
-        .and(control);
+    let control = privileges::give_up().context("failed to give up privileges").and(control);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads.min(THREADS_MAX))
@@ -80,16 +75,8 @@ pub fn main(arguments: &[OsString]) -> Result<()> {
     runtime.block_on(async {
         detach::ignore_signals()?;
         let failure = control.as_ref().err().map(|error| format!("{error:#}"));
-        let greeting = Response {
-            failure: failure.unwrap_or_default(),
-            ..Response::default()
-        };
-        message::send(
-            &mut Channel::new(UnixStream::from_std(first)?),
-            &greeting,
-            &[],
-        )
-        .await?;
+        let greeting = Response { failure: failure.unwrap_or_default(), ..Response::default() };
+        message::send(&mut Channel::new(UnixStream::from_std(first)?), &greeting, &[]).await?;
         let process = Process::new(release)?;
         tokio::select! {
             () = sweep(process.state) => Ok(()),
@@ -104,9 +91,7 @@ async fn sweep(state: &State) {
     loop {
         sleep(SWEEP_INTERVAL).await;
         let (now, is_retired) = (Instant::now(), state.is_retired.load(Relaxed));
-        state
-            .clients
-            .sweep(now, is_retired, state.is_stale.load(Relaxed));
+        state.clients.sweep(now, is_retired, state.is_stale.load(Relaxed));
         state.routes.load().tasks().for_each(|task| task.sweep(now));
         if is_retired
             && (state.clients.count() == 0
@@ -190,12 +175,7 @@ impl Process {
             failure: String::new(),
         };
         let sockets = self.listeners.iter().filter(|_| request.wants_handover);
-        message::send(
-            daemon,
-            &response,
-            &sockets.map(AsFd::as_fd).collect::<Vec<_>>(),
-        )
-        .await
+        message::send(daemon, &response, &sockets.map(AsFd::as_fd).collect::<Vec<_>>()).await
     }
 
     fn set_table(&mut self, table: Table) {
@@ -219,11 +199,7 @@ impl Process {
         self.listeners = sockets;
         for (socket, is_tls) in self.listeners.iter().zip(is_tls) {
             let listener = TcpListener::from_std(socket.try_clone()?.into())?;
-            self.acceptors.spawn(accept(
-                self.state,
-                listener,
-                is_tls.then(|| self.tls.clone()),
-            ));
+            self.acceptors.spawn(accept(self.state, listener, is_tls.then(|| self.tls.clone())));
         }
         Ok(())
     }

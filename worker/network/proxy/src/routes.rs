@@ -61,11 +61,7 @@ impl Routes {
                     .filter(|route| route.service.spec.id == service.spec.id);
                 let counters =
                     previous.map_or_else(Arc::default, |route| Arc::clone(&route.counters));
-                next.insert(Route {
-                    spec,
-                    service: Arc::clone(&service),
-                    counters,
-                });
+                next.insert(Route { spec, service: Arc::clone(&service), counters });
             }
             next.services.insert(service.spec.id.clone(), service);
         }
@@ -91,9 +87,7 @@ impl Routes {
     }
 
     pub(crate) fn trusts(&self, address: IpAddr) -> bool {
-        self.trusted_proxies
-            .iter()
-            .any(|network| network.contains(&address))
+        self.trusted_proxies.iter().any(|network| network.contains(&address))
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
@@ -138,9 +132,7 @@ impl Host {
     }
 
     fn exact(&self, path: &[u8]) -> Option<&Arc<Route>> {
-        let index = self
-            .routes
-            .binary_search_by_key(&path, |route| route.spec.path.as_bytes());
+        let index = self.routes.binary_search_by_key(&path, |route| route.spec.path.as_bytes());
         self.routes.get(index.ok()?)
     }
 }
@@ -170,14 +162,8 @@ mod tests {
             path: path.into(),
             ..Default::default()
         });
-        let service = proxy_client::RoutedService {
-            routes: routes.into(),
-            ..Default::default()
-        };
-        Routes::default().updated(Table {
-            services: vec![service],
-            ..Table::default()
-        })
+        let service = proxy_client::RoutedService { routes: routes.into(), ..Default::default() };
+        Routes::default().updated(Table { services: vec![service], ..Table::default() })
     }
 
     fn find(routes: &Routes, host: &str, path: &str) -> Result<String, Refusal> {
@@ -201,11 +187,7 @@ mod tests {
             (".test", "/", Err(Refusal::Host)),
             ("a.test:@b.test", "/", Err(Refusal::Host)),
         ] {
-            assert_eq!(
-                find(&routes(), host, path),
-                expected.map(String::from),
-                "{host}{path}"
-            );
+            assert_eq!(find(&routes(), host, path), expected.map(String::from), "{host}{path}");
         }
     }
 
@@ -215,11 +197,7 @@ mod tests {
             r"* /./api /x/../y /%2e%2E/ /x/..;/y /x\..\y /..%00 //api /api%2fv1 /%61pi /api;x"
                 .split(' ')
         {
-            assert_eq!(
-                find(&routes(), "a.test", path),
-                Err(Refusal::Path),
-                "{path}"
-            );
+            assert_eq!(find(&routes(), "a.test", path), Err(Refusal::Path), "{path}");
         }
     }
 
@@ -227,25 +205,15 @@ mod tests {
     fn normalizing_an_accepted_path_never_changes_its_route() {
         let (routes, mut random) = (routes(), StdRng::seed_from_u64(1));
         let pieces = ["/", "/", "api", "v1", ".", "%2e", "%2f", "\\", "%61pi"];
-        let steps = [
-            ("%2e", "."),
-            ("%2f", "/"),
-            ("\\", "/"),
-            ("//", "/"),
-            ("/./", "/"),
-            ("%61", "a"),
-        ];
+        let steps =
+            [("%2e", "."), ("%2f", "/"), ("\\", "/"), ("//", "/"), ("/./", "/"), ("%61", "a")];
         for _ in 0..20_000 {
             let mut path = String::from("/");
             path.extend((0..5).map(|_| *pieces.choose(&mut random).unwrap()));
             if let Ok(route) = find(&routes, "a.test", &path) {
                 for (from, to) in steps.sample(&mut random, 4) {
                     path = path.replace(from, to);
-                    assert_eq!(
-                        find(&routes, "a.test", &path).as_ref(),
-                        Ok(&route),
-                        "{path}"
-                    );
+                    assert_eq!(find(&routes, "a.test", &path).as_ref(), Ok(&route), "{path}");
                 }
             }
         }

@@ -79,9 +79,7 @@ pub fn without_prefix(uri: &Uri, prefix: &str) -> Result<Uri, Refusal> {
     let rest = target.as_str().strip_prefix(prefix).ok_or(Refusal::Path)?;
     match rest.strip_prefix('/') {
         Some(_) if prefix.is_empty() => Ok(target.clone().into()),
-        relative => format!("/{}", relative.unwrap_or(rest))
-            .try_into()
-            .map_err(|_| Refusal::Path),
+        relative => format!("/{}", relative.unwrap_or(rest)).try_into().map_err(|_| Refusal::Path),
     }
 }
 

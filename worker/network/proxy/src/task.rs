@@ -87,15 +87,12 @@ impl Task {
     pub(crate) fn take_idle(&self, route: &Route, age_max: Duration, now: Instant) -> Option<Link> {
         let mut idle = lock(&self.idle);
         let idle = idle.as_mut()?;
-        let index = idle
-            .iter()
-            .rposition(|(link, _)| link.is_ready_for(route))?;
+        let index = idle.iter().rposition(|(link, _)| link.is_ready_for(route))?;
         (now - idle[index].1 < age_max).then(|| idle.remove(index).0)
     }
 
     pub(crate) fn sweep(&self, now: Instant) {
-        self.silent_sweeps
-            .update(Relaxed, Relaxed, |left| left.saturating_sub(1));
+        self.silent_sweeps.update(Relaxed, Relaxed, |left| left.saturating_sub(1));
         if let Some(idle) = &mut *lock(&self.idle) {
             idle.retain(|(link, since)| !link.is_closed() && now - *since < IDLE_TIMEOUT);
         }

@@ -34,18 +34,9 @@ impl Keyring {
     pub(crate) fn updated(&self, keys: Keys) -> Self {
         let entry = |Certificate { host, pem }| match self.hosts.get(&host) {
             Some(known) if pem.is_empty() => (host, Arc::clone(known)),
-            _ => (
-                host,
-                Arc::new(Entry {
-                    pem,
-                    parsed: OnceLock::new(),
-                }),
-            ),
+            _ => (host, Arc::new(Entry { pem, parsed: OnceLock::new() })),
         };
-        let hosts = keys
-            .certificates
-            .iter()
-            .map(|certificate| &certificate.host);
+        let hosts = keys.certificates.iter().map(|certificate| &certificate.host);
         Self {
             default_host: hosts.min().cloned(),
             thumbprint: keys.thumbprint,
@@ -54,14 +45,11 @@ impl Keyring {
     }
 
     pub(crate) fn export(&self) -> Keys {
-        let certificates = self.hosts.iter().map(|(host, entry)| Certificate {
-            host: host.clone(),
-            pem: entry.pem.clone(),
-        });
-        Keys {
-            thumbprint: self.thumbprint.clone(),
-            certificates: certificates.collect(),
-        }
+        let certificates = self
+            .hosts
+            .iter()
+            .map(|(host, entry)| Certificate { host: host.clone(), pem: entry.pem.clone() });
+        Keys { thumbprint: self.thumbprint.clone(), certificates: certificates.collect() }
     }
 
     /// Whether two hosts have the same certificate.
@@ -73,9 +61,7 @@ impl Keyring {
     pub(crate) fn get(&self, host: &str, state: &State) -> Option<Arc<CertifiedKey>> {
         let entry = self.hosts.get(host)?;
         let parsed = entry.parsed.get_or_init(|| parse(&entry.pem)).clone();
-        parsed
-            .map_err(|reason| state.warn(format_args!("certificate of {host}: {reason}")))
-            .ok()
+        parsed.map_err(|reason| state.warn(format_args!("certificate of {host}: {reason}"))).ok()
     }
 }
 
@@ -123,9 +109,7 @@ mod tests {
         let other = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
         for algorithm in [&rcgen::PKCS_ED25519, &rcgen::PKCS_ECDSA_P384_SHA384] {
             let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
-            let leaf = rcgen::CertificateParams::default()
-                .self_signed(&key)
-                .unwrap();
+            let leaf = rcgen::CertificateParams::default().self_signed(&key).unwrap();
             let pem = format!("{other}\u{feff}{}", key.serialize_pem());
             assert!(parse(pem.as_bytes()).is_err());
             let pem = (pem + &leaf.pem()).replace('\n', "\r\n");

@@ -21,19 +21,12 @@ pub struct Decision {
 
 /// Decides by the headers, or else by `drawn`, a random number below 100.
 pub fn decide(trial: &Trial, headers: &HeaderMap, drawn: u32) -> Decision {
-    let side = |is_candidate| Decision {
-        is_candidate,
-        falls_back: true,
-        ..Decision::default()
-    };
+    let side = |is_candidate| Decision { is_candidate, falls_back: true, ..Decision::default() };
     if trial.matches.iter().any(|wanted| meets(headers, wanted)) {
         return side(true);
     }
     if trial.is_shadow || trial.share == 0 {
-        return Decision {
-            is_copied: drawn < trial.share,
-            ..Decision::default()
-        };
+        return Decision { is_copied: drawn < trial.share, ..Decision::default() };
     }
     if trial.share >= 100 {
         return side(true);
@@ -59,9 +52,7 @@ pub fn set_cookie(headers: &mut HeaderMap, number: u32, is_tls: bool) {
             directives.extend(b", ".iter().chain(directive));
         }
     }
-    let directives = directives
-        .try_into()
-        .unwrap_or(HeaderValue::from_static("no-store"));
+    let directives = directives.try_into().unwrap_or(HeaderValue::from_static("no-store"));
     headers.insert(CACHE_CONTROL, directives);
 }
 
@@ -70,10 +61,7 @@ fn meets(headers: &HeaderMap, wanted: &Match) -> bool {
     if wanted.is_cookie {
         cookies(headers, &wanted.name).any(|found| found == value)
     } else {
-        headers
-            .get_all(&wanted.name)
-            .iter()
-            .any(|found| found == value)
+        headers.get_all(&wanted.name).iter().any(|found| found == value)
     }
 }
 

@@ -96,14 +96,7 @@ impl Body for Upload {
                 let is_last = frame.is_trailers()
                     || body.is_end_stream()
                     || body.size_hint().exact() == Some(0);
-                (
-                    if is_last {
-                        Stage::Complete
-                    } else {
-                        Stage::AwaitsTask
-                    },
-                    Some(Ok(frame)),
-                )
+                (if is_last { Stage::Complete } else { Stage::AwaitsTask }, Some(Ok(frame)))
             }
             // hyper also reports a reset with the code NO_ERROR as the end.
             None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
@@ -118,8 +111,6 @@ impl Body for Upload {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body
-            .as_ref()
-            .map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
+        self.body.as_ref().map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
     }
 }

@@ -255,21 +255,12 @@ impl Connections {
 }
 
 fn headers_bytes(is_v4: bool) -> usize {
-    if is_v4 {
-        HEADERS_BYTES.0
-    } else {
-        HEADERS_BYTES.1
-    }
+    if is_v4 { HEADERS_BYTES.0 } else { HEADERS_BYTES.1 }
 }
 
 /// A socket that receives a copy of all UDP packets that the firewall accepts.
 fn raw_socket(family: AddressFamily) -> std::io::Result<OwnedFd> {
-    let socket = socket_with(
-        family,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        Some(ipproto::UDP),
-    )?;
+    let socket = socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, Some(ipproto::UDP))?;
     sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(INTERVAL))?;
     // Overlay networks can carry much traffic.
     let _ = sockopt::set_socket_recv_buffer_size(&socket, 8 << 20);

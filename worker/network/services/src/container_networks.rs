@@ -135,10 +135,8 @@ impl ContainerNetworks {
             };
             let is_listed = endpoints.iter().any(|one| one.network == network);
             if endpoints.is_empty() || (*mode != NetworkMode::Listed && !is_listed) {
-                let first = CheckedEndpoint {
-                    network: network.to_owned(),
-                    ..CheckedEndpoint::default()
-                };
+                let first =
+                    CheckedEndpoint { network: network.to_owned(), ..CheckedEndpoint::default() };
                 endpoints.insert(0, first);
             }
         }
@@ -163,11 +161,7 @@ impl ContainerNetworks {
         Ok(Self {
             names,
             endpoints,
-            links: spec
-                .links
-                .iter()
-                .map(|text| link(text))
-                .collect::<Result<_>>()?,
+            links: spec.links.iter().map(|text| link(text)).collect::<Result<_>>()?,
             // Without interfaces of its own, the program binds its ports itself.
             ports: if is_alone { Vec::new() } else { ports },
             port_ranges: if is_alone { Vec::new() } else { port_ranges },
@@ -180,30 +174,20 @@ impl ContainerNetworks {
     /// Sets whether the next run continues the last one, and therefore keeps its ports.
     #[must_use]
     pub fn keeping_ports(self, keeps_ports: bool) -> Self {
-        Self {
-            keeps_ports,
-            ..self
-        }
+        Self { keeps_ports, ..self }
     }
 
     /// Whether its spec names a network with this name or ID.
     pub fn has_network(&self, key: &str) -> bool {
-        self.endpoints
-            .iter()
-            .any(|endpoint| endpoint.network == key)
+        self.endpoints.iter().any(|endpoint| endpoint.network == key)
     }
 
     pub fn is_on_default_bridge(&self) -> bool {
-        self.endpoints
-            .iter()
-            .any(CheckedEndpoint::is_default_bridge)
+        self.endpoints.iter().any(CheckedEndpoint::is_default_bridge)
     }
 
     pub fn has_user_defined_network(&self) -> bool {
-        !self
-            .endpoints
-            .iter()
-            .all(CheckedEndpoint::is_default_bridge)
+        !self.endpoints.iter().all(CheckedEndpoint::is_default_bridge)
     }
 
     /// The networks of its task. Own networks are not among them.
@@ -213,10 +197,7 @@ impl ContainerNetworks {
             Namespace::Own if self.endpoints.is_empty() => NetworkTarget::None,
             Namespace::Own | Namespace::Container(_) => return Vec::new(),
         };
-        vec![NetworkAttachmentSpec {
-            target,
-            ..NetworkAttachmentSpec::default()
-        }]
+        vec![NetworkAttachmentSpec { target, ..NetworkAttachmentSpec::default() }]
     }
 
     /// Name or ID of the container whose network namespace it shares.
@@ -229,9 +210,7 @@ impl ContainerNetworks {
 
     /// Whether this is its complete container ID, whose start is its second name.
     pub(crate) fn has_id(&self, id: &str) -> bool {
-        self.names
-            .get(1)
-            .is_some_and(|start| id.starts_with(start.as_str()))
+        self.names.get(1).is_some_and(|start| id.starts_with(start.as_str()))
     }
 
     /// Its name, for messages.
@@ -267,9 +246,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         );
     }
     if aliases.len() > NAMES_MAX {
-        return invalid(format!(
-            "more than {NAMES_MAX} aliases on network {network}"
-        ));
+        return invalid(format!("more than {NAMES_MAX} aliases on network {network}"));
     }
     aliases.iter().try_for_each(|alias| check_name(alias))?;
     for (index, ip) in ips.iter().enumerate() {
@@ -288,10 +265,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
             "" => None,
             text => Some(mac(text)?),
         },
-        link_local: link_local_ips
-            .iter()
-            .map(link_local)
-            .collect::<Result<_>>()?,
+        link_local: link_local_ips.iter().map(link_local).collect::<Result<_>>()?,
         interface: InterfaceOptions::new(driver_options).map_err(InvalidNetworks)?,
         gateway_priority: *gateway_priority,
     })
@@ -327,9 +301,9 @@ fn mac(text: &str) -> Result<Mac> {
     // The lowest bit marks addresses of groups.
     match mac.filter(|mac| mac[0] & 1 == 0 && *mac != [0; 6]) {
         Some(mac) => Ok(mac),
-        None => invalid(format!(
-            "{text:?} is not a valid MAC address: use one like 02:42:ac:11:00:02"
-        )),
+        None => {
+            invalid(format!("{text:?} is not a valid MAC address: use one like 02:42:ac:11:00:02"))
+        }
     }
 }
 
@@ -344,10 +318,7 @@ fn link(text: &str) -> Result<Link> {
     let (container, alias) = split_link(text);
     check_name(container)?;
     check_name(alias)?;
-    Ok(Link {
-        container: container.to_owned(),
-        alias: alias.to_owned(),
-    })
+    Ok(Link { container: container.to_owned(), alias: alias.to_owned() })
 }
 
 /// A port that the node publishes for a single container.
@@ -363,10 +334,7 @@ fn checked(port: &PublishedPort) -> Result<PublishedPort> {
             port.target_port
         ));
     }
-    Ok(PublishedPort {
-        mode: PublishMode::Host,
-        ..port.clone()
-    })
+    Ok(PublishedPort { mode: PublishMode::Host, ..port.clone() })
 }
 
 /// The published ports, and the exposed ones if all are published.
@@ -413,9 +381,7 @@ pub fn exposed_ports(text: &str) -> Result<(Protocol, RangeInclusive<u16>)> {
     let number = |text: &str| text.parse::<u16>().ok().filter(|number| *number > 0);
     match (protocol, number(first), number(last)) {
         (Some(protocol), Some(first), Some(last)) if first <= last => Ok((protocol, first..=last)),
-        _ => invalid(format!(
-            "{text:?} is not a valid exposed port: use one like 80/tcp"
-        )),
+        _ => invalid(format!("{text:?} is not a valid exposed port: use one like 80/tcp")),
     }
 }
 

@@ -81,10 +81,7 @@ impl Discovery {
         if !sandbox.has_dns() {
             return;
         }
-        let is_outward = sandbox
-            .interfaces
-            .iter()
-            .any(|one| !one.gateways.is_empty());
+        let is_outward = sandbox.interfaces.iter().any(|one| !one.gateways.is_empty());
         let view = SandboxView {
             networks: sandbox.named_networks(),
             forwarding: ResolvConf::forwarding(
@@ -144,8 +141,7 @@ impl Discovery {
             return over();
         }
         let checked = response.await.unwrap_or_else(|_| over());
-        self.repairs
-            .fetch_add(checked.differences.len() as u64, Ordering::Relaxed);
+        self.repairs.fetch_add(checked.differences.len() as u64, Ordering::Relaxed);
         checked
     }
 
@@ -165,9 +161,7 @@ impl Discovery {
 
     fn configured(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.configured
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.configured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes containers that only a previous daemon had configured.
@@ -234,13 +228,8 @@ async fn run_sync(
 
 /// The records of all networks except ingress.
 pub(crate) fn records(endpoints: &EndpointTable) -> BTreeMap<NetworkId, NetworkRecords> {
-    let networks = endpoints
-        .networks
-        .values()
-        .filter(|network| !network.spec.ingress);
-    networks
-        .map(|network| (network.id, records_of(network, endpoints)))
-        .collect()
+    let networks = endpoints.networks.values().filter(|network| !network.spec.ingress);
+    networks.map(|network| (network.id, records_of(network, endpoints))).collect()
 }
 
 fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
@@ -287,14 +276,8 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         });
         set.tasks.push(record);
     }
-    let sets = sets
-        .into_values()
-        .filter(|set| !set.names.is_empty() || !set.tasks.is_empty());
-    NetworkRecords {
-        network: network.id,
-        name: network.spec.name.clone(),
-        sets: sets.collect(),
-    }
+    let sets = sets.into_values().filter(|set| !set.names.is_empty() || !set.tasks.is_empty());
+    NetworkRecords { network: network.id, name: network.spec.name.clone(), sets: sets.collect() }
 }
 
 /// Whether a service has its own record on a network. With `dnsrr` only its tasks have addresses.
@@ -305,10 +288,7 @@ fn is_on(network: NetworkId, service: &ServiceEndpoint) -> bool {
 }
 
 fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
-    let addresses = service
-        .virtual_ips
-        .iter()
-        .filter(|one| one.network == network);
+    let addresses = service.virtual_ips.iter().filter(|one| one.network == network);
     let aliases = service.aliases.iter().filter(|(of, _)| *of == network);
     let names = std::iter::once(&service.name).chain(aliases.map(|(_, name)| name));
     RecordSet {

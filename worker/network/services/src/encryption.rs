@@ -87,13 +87,7 @@ impl Encryption {
             has_failed: false,
         };
         tasks.spawn_endless("keys of encrypted networks", sync.run());
-        Self {
-            keys,
-            described: Mutex::default(),
-            known,
-            left,
-            state,
-        }
+        Self { keys, described: Mutex::default(), known, left, state }
     }
 
     /// Public keys for other nodes, the preferred one first.
@@ -143,9 +137,7 @@ impl Encryption {
 
     fn lock_described(&self) -> std::sync::MutexGuard<'_, PublicKeys> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.described
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.described.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -199,10 +191,7 @@ impl DatapathSync {
                 self.keep();
             }
             let known = self.known.borrow_and_update().clone();
-            if self
-                .ring
-                .advance(now, &known, self.timing, PrivateKey::generate)
-            {
+            if self.ring.advance(now, &known, self.timing, PrivateKey::generate) {
                 self.keep();
                 tracing::info!(keys = ?self.ring.public(), "WireGuard keys rotated");
             }
@@ -221,10 +210,7 @@ impl DatapathSync {
             if let Some(tunnels) = tunnels {
                 self.send(&tunnels).await;
             }
-            let due = self
-                .ring
-                .due_at(self.timing)
-                .map(|at| at.since(Timestamp::now()));
+            let due = self.ring.due_at(self.timing).map(|at| at.since(Timestamp::now()));
             let retry = self.has_failed.then_some(RETRY);
             let check = (self.wireguard == Wireguard::Kernel).then_some(KERNEL_PERIOD);
             let next = due.into_iter().chain(retry).chain(check).min();
@@ -256,10 +242,7 @@ impl DatapathSync {
     }
 
     async fn send(&mut self, tunnels: &DesiredTunnels) {
-        let desired = DesiredTunnels {
-            keys: self.ring.secrets(),
-            ..tunnels.clone()
-        };
+        let desired = DesiredTunnels { keys: self.ring.secrets(), ..tunnels.clone() };
         let is_same = self.sent.as_ref() == Some(&desired);
         let applied = match self.wireguard {
             Wireguard::UserSpace if is_same => return,
@@ -269,10 +252,7 @@ impl DatapathSync {
         if let Err(problem) = &applied
             && !self.has_failed
         {
-            tracing::warn!(
-                reason = problem,
-                "encrypted networks have no tunnel to other nodes"
-            );
+            tracing::warn!(reason = problem, "encrypted networks have no tunnel to other nodes");
         }
         self.has_failed = applied.is_err();
         let is_recreated = match applied {

@@ -53,11 +53,7 @@ impl Gossip {
             );
             tokio::join!(sender, publisher);
         });
-        Self {
-            wanted,
-            lost: dead_peers,
-            peers,
-        }
+        Self { wanted, lost: dead_peers, peers }
     }
 
     /// Sets the desired state.
@@ -110,10 +106,7 @@ pub(crate) fn wanted(
     let peers: Vec<Peer> = peers
         .filter_map(|peer| {
             let address = SocketAddr::new(of_family(&peer.data_path)?, GOSSIP_PORT);
-            Some(Peer {
-                node: peer.node,
-                address,
-            })
+            Some(Peer { node: peer.node, address })
         })
         .collect();
     if settings.gossip_keys.is_empty() {
@@ -225,10 +218,7 @@ mod tests {
             let record = PeerRecord {
                 node,
                 index: 7,
-                data_path: addresses
-                    .split(' ')
-                    .map(|one| one.parse().unwrap())
-                    .collect(),
+                data_path: addresses.split(' ').map(|one| one.parse().unwrap()).collect(),
                 wireguard_keys: vec![],
                 alive: true,
             };
@@ -251,21 +241,13 @@ mod tests {
         let own = Some(NodeId::from_number(1));
         let both = ["2001:db8::1".parse().unwrap(), "192.0.2.1".parse().unwrap()];
         let keys = vec![SecretBytes::new(vec![7; 32]), SecretBytes::new(vec![8; 32])];
-        let peers = [
-            (1, "192.0.2.1"),
-            (2, "2001:db8::2 192.0.2.2"),
-            (3, "2001:db8::3"),
-        ];
+        let peers = [(1, "192.0.2.1"), (2, "2001:db8::2 192.0.2.2"), (3, "2001:db8::3")];
         let table = endpoints(keys.clone(), &peers);
         let DesiredGossip::On(view) = wanted(own, &both, &table) else {
             panic!("it has keys");
         };
         assert_eq!(view.listen, "192.0.2.1:7946".parse().unwrap());
-        assert_eq!(
-            view.peers.len(),
-            1,
-            "without itself and other address families"
-        );
+        assert_eq!(view.peers.len(), 1, "without itself and other address families");
         assert_eq!(view.peers[0].address, "192.0.2.2:7946".parse().unwrap());
         let first: &[u8] = &view.keys[0].0;
         assert_eq!((first, view.keys.len()), (keys[0].bytes(), 2));
@@ -280,15 +262,9 @@ mod tests {
         let own = Some(NodeId::from_number(1));
         let place = ["192.0.2.1".parse().unwrap()];
         let peers = [(2, "192.0.2.2")];
-        assert_eq!(
-            wanted(own, &place, &endpoints(vec![], &peers)),
-            DesiredGossip::Unchanged
-        );
+        assert_eq!(wanted(own, &place, &endpoints(vec![], &peers)), DesiredGossip::Unchanged);
         let table = endpoints(vec![SecretBytes::new(vec![7; 32])], &peers);
         assert_eq!(wanted(own, &[], &table), DesiredGossip::Unchanged);
-        assert_eq!(
-            wanted(own, &place, &EndpointTable::default()),
-            DesiredGossip::Off
-        );
+        assert_eq!(wanted(own, &place, &EndpointTable::default()), DesiredGossip::Off);
     }
 }

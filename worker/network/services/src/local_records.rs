@@ -58,9 +58,7 @@ fn records(
             };
             if let Some(records) = all.get_mut(&network) {
                 let names = names(container, networks, network);
-                records
-                    .sets
-                    .push(set(*id, names, addresses(interface, networks)));
+                records.sets.push(set(*id, names, addresses(interface, networks)));
             }
         }
         if let Some(zone) = sandbox.own_names {
@@ -76,11 +74,7 @@ fn records(
 }
 
 fn empty(network: NetworkId, name: &str) -> NetworkRecords {
-    NetworkRecords {
-        network,
-        name: name.to_owned(),
-        sets: Vec::new(),
-    }
+    NetworkRecords { network, name: name.to_owned(), sets: Vec::new() }
 }
 
 /// The names of a container on a network.
@@ -102,22 +96,13 @@ fn set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> RecordS
         version: 0,
         names: Vec::new(),
         virtual_ips: Vec::new(),
-        tasks: vec![TaskRecord {
-            names,
-            addresses,
-            node: None,
-            is_serving: true,
-        }],
+        tasks: vec![TaskRecord { names, addresses, node: None, is_serving: true }],
     }
 }
 
 fn addresses(interface: &Interface, networks: &NodeOnlyNetworks) -> Vec<IpAddr> {
     // Networks of the swarm only allocate addresses of their own families.
-    let has_ipv6 = |id| {
-        networks
-            .get(&id)
-            .map_or(id != DEFAULT_BRIDGE, |network| network.spec.ipv6)
-    };
+    let has_ipv6 = |id| networks.get(&id).map_or(id != DEFAULT_BRIDGE, |network| network.spec.ipv6);
     interface.named_addresses(interface.network.is_some_and(has_ipv6))
 }
 

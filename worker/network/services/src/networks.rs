@@ -312,9 +312,7 @@ impl Networks {
         } else {
             sandbox.own_interface().into_iter().collect()
         };
-        let addresses = interfaces
-            .into_iter()
-            .flat_map(|one| self.named_addresses(one));
+        let addresses = interfaces.into_iter().flat_map(|one| self.named_addresses(one));
         addresses.collect()
     }
 
@@ -347,10 +345,8 @@ impl NodeNetworks for Networks {
         let machine_subnets = self.network.machine_subnets();
         let mut known = self.known();
         known.described_subnets.clone_from(&machine_subnets);
-        known.described_proxy_problem = self
-            .routes()
-            .map(|it| it.problem.borrow().clone())
-            .unwrap_or_default();
+        known.described_proxy_problem =
+            self.routes().map(|it| it.problem.borrow().clone()).unwrap_or_default();
         NodeNetwork {
             proxy_problem: known.described_proxy_problem.clone(),
             data_path: known.data_path.clone(),
@@ -370,13 +366,7 @@ impl NodeNetworks for Networks {
         };
         let problem = self.known().described_proxy_problem.clone();
         let proxy = async {
-            self.routes()?
-                .problem
-                .clone()
-                .wait_for(|it| *it != problem)
-                .await
-                .ok()
-                .map(drop)
+            self.routes()?.problem.clone().wait_for(|it| *it != problem).await.ok().map(drop)
         };
         tokio::select! {
             () = keys => {}
@@ -470,14 +460,11 @@ impl NodeNetworks for Networks {
         let endpoints = self.endpoints();
         let verified = self.network.verify().await;
         let verified = verified.map_err(|error| Error::temporary(&error))?;
-        let found = verified
-            .differences
-            .into_iter()
-            .map(|one| NetworkDifference {
-                kind: one.kind.to_string(),
-                network: one.network,
-                description: one.description,
-            });
+        let found = verified.differences.into_iter().map(|one| NetworkDifference {
+            kind: one.kind.to_string(),
+            network: one.network,
+            description: one.description,
+        });
         let counts = self.network.counts();
         let repairs = counts.repairs.into_iter();
         let mut check = NetworkCheck {
@@ -559,11 +546,7 @@ pub fn attachments(task: &Task) -> Vec<NetworkAttachment> {
 }
 
 fn default_bridge(aliases: Vec<String>) -> NetworkAttachment {
-    NetworkAttachment {
-        network: DEFAULT_BRIDGE,
-        addresses: Vec::new(),
-        aliases,
-    }
+    NetworkAttachment { network: DEFAULT_BRIDGE, addresses: Vec::new(), aliases }
 }
 
 /// Docker's kernel parameters for a new network namespace: unprivileged programs can use ports below 1024
@@ -574,9 +557,7 @@ pub fn default_sysctls() -> BTreeMap<String, String> {
         ("net.ipv4.ip_unprivileged_port_start", "0"),
         ("net.ipv4.ping_group_range", "0 2147483647"),
     ];
-    defaults
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into()
+    defaults.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
 /// Converts a network error: another node may succeed, unless the error is temporary.

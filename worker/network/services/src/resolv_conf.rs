@@ -38,10 +38,7 @@ pub fn reachable_resolv_conf() -> ResolvConf {
 fn reachable(mut conf: ResolvConf, upstream: &ResolvConf) -> ResolvConf {
     conf.servers.retain(|server| !server.is_loopback());
     if conf.servers.is_empty() {
-        let others = upstream
-            .servers
-            .iter()
-            .filter(|server| !server.is_loopback());
+        let others = upstream.servers.iter().filter(|server| !server.is_loopback());
         conf.servers = others.copied().collect();
     }
     if conf.servers.is_empty() {

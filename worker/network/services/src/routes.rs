@@ -53,13 +53,7 @@ impl Routes {
         };
         let (applied, problem) = (sender.applied.subscribe(), sender.problem.subscribe());
         tasks.spawn_endless("routes", sender.run());
-        Self {
-            proxy,
-            table,
-            applied,
-            keys,
-            problem,
-        }
+        Self { proxy, table, applied, keys, problem }
     }
 
     pub(crate) fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
@@ -67,8 +61,7 @@ impl Routes {
         if endpoints.settings.is_none() {
             self.set_keys(RouteKeys::default());
         }
-        self.table
-            .send_modify(|table| *table = (table.0 + 1, endpoints));
+        self.table.send_modify(|table| *table = (table.0 + 1, endpoints));
     }
 
     pub(crate) fn set_keys(&self, keys: RouteKeys) {
@@ -78,12 +71,7 @@ impl Routes {
     /// Waits until the proxy uses the last table, or has failed.
     pub(crate) async fn flush(&self) {
         let last = self.table.borrow().0;
-        drop(
-            self.applied
-                .clone()
-                .wait_for(|number| *number >= last)
-                .await,
-        );
+        drop(self.applied.clone().wait_for(|number| *number >= last).await);
     }
 
     pub(crate) async fn statistics(&self) -> Option<ProxyStatistics> {
@@ -166,29 +154,18 @@ impl Sender {
 /// Blocks.
 fn describe(taken_ports: &[u32], error: String) -> String {
     let taken = taken_ports.iter().map(|port| {
-        let program = u16::try_from(*port)
-            .ok()
-            .and_then(network::program_on_tcp_port);
-        format!(
-            "port {port}/tcp is in use by {}",
-            program.as_deref().unwrap_or("another program")
-        )
+        let program = u16::try_from(*port).ok().and_then(network::program_on_tcp_port);
+        format!("port {port}/tcp is in use by {}", program.as_deref().unwrap_or("another program"))
     });
-    taken
-        .chain(Some(error).filter(|it| !it.is_empty()))
-        .collect::<Vec<_>>()
-        .join("; ")
+    taken.chain(Some(error).filter(|it| !it.is_empty())).collect::<Vec<_>>().join("; ")
 }
 
 fn keys(keys: &RouteKeys) -> Keys {
-    let certificates = keys.certificates.iter().map(|(host, pem)| Certificate {
-        host: host.clone(),
-        pem: pem.bytes().to_vec(),
-    });
-    Keys {
-        thumbprint: keys.thumbprint.clone(),
-        certificates: certificates.collect(),
-    }
+    let certificates = keys
+        .certificates
+        .iter()
+        .map(|(host, pem)| Certificate { host: host.clone(), pem: pem.bytes().to_vec() });
+    Keys { thumbprint: keys.thumbprint.clone(), certificates: certificates.collect() }
 }
 
 /// The ports on which this node serves routes, such as `80/tcp`.
@@ -207,17 +184,12 @@ pub(crate) fn ports(endpoints: &EndpointTable) -> Vec<String> {
 fn table(endpoints: &EndpointTable) -> Option<Table> {
     let settings = endpoints.settings.as_ref()?.proxy.as_ref()?;
     let ingress = endpoints.networks.values().find(|it| it.spec.ingress)?.id;
-    let routed = endpoints
-        .services
-        .values()
-        .filter(|it| !it.routing.routes.is_empty());
+    let routed = endpoints.services.values().filter(|it| !it.routing.routes.is_empty());
     let mut services: BTreeMap<_, _> = routed.map(|it| (it.service, (it, vec![]))).collect();
     for task in endpoints.tasks.values().filter(|task| task.serving) {
         let attachments = task.attachments.iter().filter(|it| it.network == ingress);
-        let address = attachments
-            .flat_map(|it| &it.addresses)
-            .map(|it| it.addr())
-            .find(IpAddr::is_ipv4);
+        let address =
+            attachments.flat_map(|it| &it.addresses).map(|it| it.addr()).find(IpAddr::is_ipv4);
         if let (Some((_, tasks)), Some(IpAddr::V4(address))) =
             (services.get_mut(&task.service), address)
         {
@@ -233,15 +205,8 @@ fn table(endpoints: &EndpointTable) -> Option<Table> {
     (!services.is_empty()).then(|| Table {
         http_port: settings.http_port.into(),
         https_port: settings.https_port.into(),
-        trusted_proxies: settings
-            .trusted_proxies
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
-        services: services
-            .into_values()
-            .map(|(it, tasks)| service(it, tasks))
-            .collect(),
+        trusted_proxies: settings.trusted_proxies.iter().map(ToString::to_string).collect(),
+        services: services.into_values().map(|(it, tasks)| service(it, tasks)).collect(),
     })
 }
 

@@ -88,10 +88,8 @@ impl SwarmAttachments {
 
     /// Releases the attachments of a container. Idempotent.
     pub(crate) fn detach(&self, id: TaskId) {
-        self.responses
-            .send_if_modified(|responses| responses.remove(&id).is_some());
-        self.requested
-            .send_if_modified(|requested| requested.remove(&id).is_some());
+        self.responses.send_if_modified(|responses| responses.remove(&id).is_some());
+        self.requested.send_if_modified(|requested| requested.remove(&id).is_some());
         self.send();
     }
 
@@ -110,11 +108,7 @@ impl SwarmAttachments {
             let Some(container) = container else { continue };
             if !response.problem.is_empty() {
                 let (container, problem) = (&container.name, &response.problem);
-                tracing::warn!(
-                    container,
-                    problem,
-                    "failed to attach a container to the swarm"
-                );
+                tracing::warn!(container, problem, "failed to attach a container to the swarm");
             }
             received.insert(response.id, (container.clone(), response));
         }
@@ -156,10 +150,7 @@ mod tests {
             assert!(!sent.has_changed().unwrap());
             all.resume(std::iter::empty());
             let first = sent.borrow_and_update().clone();
-            assert_eq!(
-                first.as_ref().unwrap()[&TaskId::from_number(1)],
-                container("a")
-            );
+            assert_eq!(first.as_ref().unwrap()[&TaskId::from_number(1)], container("a"));
             let other = BTreeMap::from([(TaskId::from_number(1), container("b"))]);
             all.respond(&Some(Arc::new(other)), response("of another request"));
             all.respond(&first, response(""));
@@ -174,9 +165,6 @@ mod tests {
         };
         let (refused, ()) = tokio::join!(all.attach(container("b")), managers);
         assert_eq!(refused, Err(Error::Fatal("not attachable".to_owned())));
-        assert!(
-            sent.borrow().as_ref().unwrap().is_empty(),
-            "it is forgotten"
-        );
+        assert!(sent.borrow().as_ref().unwrap().is_empty(), "it is forgotten");
     }
 }

@@ -27,10 +27,7 @@ impl KeyTiming {
     /// Creates the timing for a period. The delay is a minute, or a tenth of a shorter period.
     #[must_use]
     pub fn every(period: Duration) -> Self {
-        Self {
-            period,
-            settle: Duration::from_secs(60).min(period / 10),
-        }
+        Self { period, settle: Duration::from_secs(60).min(period / 10) }
     }
 }
 
@@ -66,12 +63,7 @@ pub(crate) struct WireguardKeys {
 
 impl WireguardKeys {
     pub(crate) fn new(first: PrivateKey, now: Timestamp) -> Self {
-        Self {
-            current: Key::new(first, now),
-            next: None,
-            previous: None,
-            known_since: None,
-        }
+        Self { current: Key::new(first, now), next: None, previous: None, known_since: None }
     }
 
     /// All keys, the preferred one first.
@@ -166,10 +158,7 @@ impl WireguardKeyFile {
             tracing::warn!(%path, %error, "failed to read WireGuard keys, generating new keys");
         });
         let key = |stored: &StoredKey| {
-            Key::new(
-                PrivateKey::from_bytes(&stored.secret),
-                Timestamp(stored.since),
-            )
+            Key::new(PrivateKey::from_bytes(&stored.secret), Timestamp(stored.since))
         };
         stored.ok().map(|stored| WireguardKeys {
             current: key(&stored.current),
@@ -181,10 +170,7 @@ impl WireguardKeyFile {
 
     /// Saves the keys for the next daemon.
     pub(crate) fn write(&self, ring: &WireguardKeys) -> io::Result<()> {
-        let stored = |key: &Key| StoredKey {
-            secret: *key.secret.to_bytes(),
-            since: key.since.0,
-        };
+        let stored = |key: &Key| StoredKey { secret: *key.secret.to_bytes(), since: key.since.0 };
         let text = Zeroizing::new(serde_json::to_vec(&Stored {
             current: stored(&ring.current),
             next: ring.next.as_ref().map(stored),
@@ -200,10 +186,8 @@ mod tests {
 
     use super::*;
 
-    const TIMING: KeyTiming = KeyTiming {
-        period: Duration::from_secs(100),
-        settle: Duration::from_secs(10),
-    };
+    const TIMING: KeyTiming =
+        KeyTiming { period: Duration::from_secs(100), settle: Duration::from_secs(10) };
 
     fn key(number: u8) -> PrivateKey {
         PrivateKey::from_bytes(&[number; 32])
@@ -214,10 +198,7 @@ mod tests {
     }
 
     fn public(numbers: &[u8]) -> Vec<[u8; 32]> {
-        numbers
-            .iter()
-            .map(|number| key(*number).public().0)
-            .collect()
+        numbers.iter().map(|number| key(*number).public().0).collect()
     }
 
     fn order(ring: &WireguardKeys) -> Vec<[u8; 32]> {
@@ -248,11 +229,7 @@ mod tests {
                 made += 1;
                 key(made)
             };
-            assert_eq!(
-                ring.advance(at(secs), &public(known), TIMING, make),
-                changes,
-                "at {secs}"
-            );
+            assert_eq!(ring.advance(at(secs), &public(known), TIMING, make), changes, "at {secs}");
             assert_eq!(order(&ring), public(expected), "at {secs}");
         }
     }
@@ -262,11 +239,7 @@ mod tests {
         let mut ring = WireguardKeys::new(key(1), at(0));
         assert_eq!(ring.due_at(TIMING), Some(at(100)));
         assert!(ring.advance(at(100), &[], TIMING, || key(2)));
-        assert_eq!(
-            ring.due_at(TIMING),
-            None,
-            "the new key must be published first"
-        );
+        assert_eq!(ring.due_at(TIMING), None, "the new key must be published first");
         assert!(!ring.advance(at(120), &public(&[2]), TIMING, || key(3)));
         assert_eq!(ring.due_at(TIMING), Some(at(130)));
         // Keys that the managers have lost are published again.

@@ -80,18 +80,13 @@ fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result
     let options = token_bucket(rate, mtu);
     bucket.attributes.push(TcAttribute::Options(options));
     let bucket = create(RouteNetlinkMessage::NewQueueDiscipline(bucket));
-    add(
-        socket,
-        &[bucket, message::set_link(index, vec![], Some(true))],
-    )?;
+    add(socket, &[bucket, message::set_link(index, vec![], Some(true))])?;
     Ok(index)
 }
 
 fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
     let word = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
-    let burst = (rate / BURSTS_PER_SECOND)
-        .max(BURST_PACKETS_MIN * u64::from(mtu))
-        .min(BYTES_MAX);
+    let burst = (rate / BURSTS_PER_SECOND).max(BURST_PACKETS_MIN * u64::from(mtu)).min(BYTES_MAX);
     let limit = (burst + rate / QUEUES_PER_SECOND).min(BYTES_MAX);
     // `struct tc_tbf_qopt`: the rate, no peak rate, the limit, and two sizes that the burst replaces.
     let mut parameters = vec![0; 36];
@@ -111,15 +106,9 @@ fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
 fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::Result<()> {
     let mut hooks = on(interface, TcHandle::CLSACT, "clsact");
     hooks.header.handle.major = TcHandle::CLSACT.major;
-    add(
-        socket,
-        &[create(RouteNetlinkMessage::NewQueueDiscipline(hooks))],
-    )?;
+    add(socket, &[create(RouteNetlinkMessage::NewQueueDiscipline(hooks))])?;
 
-    let parent = TcHandle {
-        minor: hook,
-        ..TcHandle::CLSACT
-    };
+    let parent = TcHandle { minor: hook, ..TcHandle::CLSACT };
     let mut filter = on(interface, parent, TcFilterU32::KIND);
     filter.header.info = FILTER;
     // The kernel numbers filters itself, so it would add a second one.
@@ -142,10 +131,7 @@ fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::R
         TcOption::U32(TcFilterU32Option::Selector(all)),
         TcOption::U32(TcFilterU32Option::Action(vec![action])),
     ]));
-    add(
-        socket,
-        &[create(RouteNetlinkMessage::NewTrafficFilter(filter))],
-    )
+    add(socket, &[create(RouteNetlinkMessage::NewTrafficFilter(filter))])
 }
 
 fn on(link: u32, parent: TcHandle, kind: &str) -> TcMessage {

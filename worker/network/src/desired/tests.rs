@@ -14,28 +14,16 @@ fn view(spec: NetworkSpec) -> NetworkInputs {
     let id = NetworkId::from_number(1);
     let subnet = |range: &str, vni| {
         let subnet: ipnet::IpNet = range.parse().unwrap();
-        Subnet {
-            subnet,
-            gateway: subnet.hosts().next().unwrap(),
-            vni,
-        }
+        Subnet { subnet, gateway: subnet.hosts().next().unwrap(), vni }
     };
     let subnets = vec![subnet("10.0.1.0/24", 4096), subnet("10.0.2.0/24", 4097)];
-    let network = Network {
-        id,
-        meta: Meta::default(),
-        spec,
-        subnets,
-    };
+    let network = Network { id, meta: Meta::default(), spec, subnets };
     let peer = |number: u32, data_path: &str| {
         let node = NodeId::from_number(u128::from(number));
         let peer = Peer {
             node,
             index: number,
-            data_path: data_path
-                .split(' ')
-                .map(|one| one.parse().unwrap())
-                .collect(),
+            data_path: data_path.split(' ').map(|one| one.parse().unwrap()).collect(),
             wireguard_keys: vec![],
             alive: true,
         };
@@ -104,39 +92,26 @@ fn inputs<'a>(view: &'a NetworkInputs, encryption: &'a EncryptionState) -> Desir
 }
 
 fn ingress() -> NetworkSpec {
-    NetworkSpec {
-        ingress: true,
-        ..NetworkSpec::default()
-    }
+    NetworkSpec { ingress: true, ..NetworkSpec::default() }
 }
 
 #[test]
 fn network_without_local_containers_has_no_links() {
     let mut view = view(NetworkSpec::default());
     let far = task(1, 2, "10.0.1.5/24", true);
-    Arc::make_mut(&mut view.endpoints)
-        .tasks
-        .insert(far.task, Arc::new(far));
+    Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
     assert_eq!(state(&view), KernelState::default());
 }
 
 #[test]
 fn each_subnet_and_address_family_has_a_tunnel() {
     let mut view = view(ingress());
-    for one in [
-        task(1, 2, "10.0.1.5/24", true),
-        task(2, 3, "10.0.2.6/24", true),
-    ] {
-        Arc::make_mut(&mut view.endpoints)
-            .tasks
-            .insert(one.task, Arc::new(one));
+    for one in [task(1, 2, "10.0.1.5/24", true), task(2, 3, "10.0.2.6/24", true)] {
+        Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
     }
     let state = state(&view);
     let names: Vec<_> = state.links.keys().map(ToString::to_string).collect();
-    assert_eq!(
-        names,
-        ["sw-in", "sw-x4096", "sw-x4097", "sw-y4096", "sw-y4097"]
-    );
+    assert_eq!(names, ["sw-in", "sw-x4096", "sw-x4097", "sw-y4096", "sw-y4097"]);
     assert_eq!(state.links[&LinkName::ingress()].mac, Some(node_mac(1)));
     let tunnels: Vec<_> = state
         .tunnel_macs
@@ -159,13 +134,8 @@ fn each_subnet_and_address_family_has_a_tunnel() {
 #[test]
 fn shared_address_belongs_to_the_serving_task() {
     let mut view = view(ingress());
-    for one in [
-        task(1, 2, "10.0.1.5/24", true),
-        task(2, 3, "10.0.1.5/24", false),
-    ] {
-        Arc::make_mut(&mut view.endpoints)
-            .tasks
-            .insert(one.task, Arc::new(one));
+    for one in [task(1, 2, "10.0.1.5/24", true), task(2, 3, "10.0.1.5/24", false)] {
+        Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
     }
     let state = state(&view);
     let mac = endpoint_mac("10.0.1.5".parse().unwrap());
@@ -175,36 +145,20 @@ fn shared_address_belongs_to_the_serving_task() {
 
 #[test]
 fn encrypted_network_has_no_plaintext_tunnel() {
-    let mut view = view(NetworkSpec {
-        encrypted: true,
-        ..ingress()
-    });
+    let mut view = view(NetworkSpec { encrypted: true, ..ingress() });
     let far = task(1, 2, "10.0.1.5/24", true);
-    Arc::make_mut(&mut view.endpoints)
-        .tasks
-        .insert(far.task, Arc::new(far));
+    Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
     let state = state(&view);
-    assert_eq!(
-        state.links.keys().collect::<Vec<_>>(),
-        [&LinkName::ingress()]
-    );
+    assert_eq!(state.links.keys().collect::<Vec<_>>(), [&LinkName::ingress()]);
     assert_eq!(state.links[&LinkName::ingress()].mtu, 1390);
     assert!(state.tunnel_macs.is_empty() && state.port_macs.is_empty());
 }
 
 /// An encrypted network with endpoints on two other nodes.
 fn encrypted_view() -> NetworkInputs {
-    let mut view = view(NetworkSpec {
-        encrypted: true,
-        ..ingress()
-    });
-    for one in [
-        task(1, 2, "10.0.1.5/24", true),
-        task(2, 3, "10.0.2.6/24", true),
-    ] {
-        Arc::make_mut(&mut view.endpoints)
-            .tasks
-            .insert(one.task, Arc::new(one));
+    let mut view = view(NetworkSpec { encrypted: true, ..ingress() });
+    for one in [task(1, 2, "10.0.1.5/24", true), task(2, 3, "10.0.2.6/24", true)] {
+        Arc::make_mut(&mut view.endpoints).tasks.insert(one.task, Arc::new(one));
     }
     view
 }
@@ -219,16 +173,9 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
     assert_eq!(desired_tunnels(&EncryptionState::default()).networks, []);
     let vnis = crate::encrypted::encrypted_vnis(&view);
     assert_eq!(vnis, BTreeSet::from([4096, 4097]));
-    let mut encryption = EncryptionState {
-        vnis,
-        ..EncryptionState::default()
-    };
+    let mut encryption = EncryptionState { vnis, ..EncryptionState::default() };
     let desired = desired_tunnels(&encryption);
-    let devices: Vec<_> = desired
-        .networks
-        .iter()
-        .map(|one| one.device.as_str())
-        .collect();
+    let devices: Vec<_> = desired.networks.iter().map(|one| one.device.as_str()).collect();
     assert_eq!(devices, ["sw-t4096", "sw-t4097"]);
     for network in &desired.networks {
         let holders: Vec<_> = network
@@ -249,11 +196,8 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
         assert_eq!(holders, expected);
         assert_eq!(network.mtu, 1390);
     }
-    let peers: Vec<_> = desired
-        .peers
-        .iter()
-        .map(|peer| (peer.index, peer.address.to_string()))
-        .collect();
+    let peers: Vec<_> =
+        desired.peers.iter().map(|peer| (peer.index, peer.address.to_string())).collect();
     let expected = [(2, "192.0.2.2"), (3, "2001:db8::3")].map(|(at, to)| (at, to.to_owned()));
     assert_eq!(peers, expected);
     // Blocked, but without a device there is no port and no neighbor entry.
@@ -266,10 +210,7 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
     assert_eq!(names, ["sw-in", "sw-t4097"]);
     assert_eq!(state.links[&LinkName::encrypted(4097)].kind, LinkKind::Tap);
     let mac = endpoint_mac("10.0.2.6".parse().unwrap());
-    assert_eq!(
-        state.port_macs,
-        BTreeSet::from([(LinkName::encrypted(4097), mac)])
-    );
+    assert_eq!(state.port_macs, BTreeSet::from([(LinkName::encrypted(4097), mac)]));
     assert!(state.tunnel_macs.is_empty());
 }
 
@@ -291,11 +232,7 @@ fn wireguard_of_the_kernel_carries_vxlan_between_tunnel_addresses() {
     assert_eq!(state.links.len(), 3);
     let address = |last| IpAddr::from([240, 0, 0, last]);
     for vni in [4096, 4097] {
-        let kind = LinkKind::Vxlan {
-            vni,
-            port: 4789,
-            local: address(1),
-        };
+        let kind = LinkKind::Vxlan { vni, port: 4789, local: address(1) };
         assert_eq!(state.links[&LinkName::tunnel(vni, false)].kind, kind);
     }
     let mac = endpoint_mac("10.0.2.6".parse().unwrap());
@@ -346,40 +283,23 @@ fn container(number: u128, address: &str) -> Sandbox {
 fn additions_complete_the_state_or_are_refused() {
     let (mut view, encryption) = (view(ingress()), EncryptionState::default());
     let far = task(9, 2, "10.0.1.9/24", true);
-    Arc::make_mut(&mut view.endpoints)
-        .tasks
-        .insert(far.task, Arc::new(far));
+    Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
     let (first, base) = (container(1, "10.0.1.5/24"), inputs(&view, &encryption));
     for (name, new, only_adds) in [
         ("new address", container(2, "10.0.2.6/24"), true),
-        (
-            "address of a local container",
-            container(2, "10.0.1.5/24"),
-            false,
-        ),
-        (
-            "address on another node",
-            container(2, "10.0.1.9/24"),
-            false,
-        ),
+        ("address of a local container", container(2, "10.0.1.5/24"), false),
+        ("address on another node", container(2, "10.0.1.9/24"), false),
         ("attached again", container(1, "10.0.2.6/24"), false),
     ] {
         let all = [&first, &new];
         let with = |sandboxes| DesiredInputs { sandboxes, ..base };
-        assert_eq!(
-            additions(with(&all[1..]), &KernelState::default()),
-            None,
-            "no bridge"
-        );
+        assert_eq!(additions(with(&all[1..]), &KernelState::default()), None, "no bridge");
         let mut known = desired(with(&all[..1]));
         let added = additions(with(&all[1..]), &known);
         assert_eq!(added.is_some(), only_adds, "{name}");
         if let Some(added) = added {
             known.policy.senders.extend(added.policy.senders.clone());
-            known
-                .policy
-                .ingress_ports
-                .extend(added.policy.ingress_ports.clone());
+            known.policy.ingress_ports.extend(added.policy.ingress_ports.clone());
             known.add_ports(added);
             assert_eq!(known, desired(with(&all)));
         }

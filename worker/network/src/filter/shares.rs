@@ -20,23 +20,13 @@ impl Shares {
         let mut counts: BTreeMap<_, [u64; 2]> = BTreeMap::new();
         let tasks = endpoints.tasks.values();
         for task in tasks.filter(|task| task.serving && share(endpoints, task.service) > 0) {
-            for attachment in task
-                .attachments
-                .iter()
-                .filter(|it| !is_lost(task, it.network))
-            {
-                let sides = counts
-                    .entry((task.service, attachment.network))
-                    .or_default();
+            for attachment in task.attachments.iter().filter(|it| !is_lost(task, it.network)) {
+                let sides = counts.entry((task.service, attachment.network)).or_default();
                 sides[usize::from(task.is_candidate)] += 1;
             }
         }
         let counts = counts.into_iter();
-        Self(
-            counts
-                .map(|(key, sides)| (key, weights(sides, share(endpoints, key.0))))
-                .collect(),
-        )
+        Self(counts.map(|(key, sides)| (key, weights(sides, share(endpoints, key.0)))).collect())
     }
 
     pub(super) fn weight(&self, task: &TaskEndpoint, network: NetworkId) -> u32 {
@@ -51,10 +41,7 @@ pub(super) fn may_serve(endpoints: &EndpointTable, task: &TaskEndpoint) -> bool 
 }
 
 fn share(endpoints: &EndpointTable, service: ServiceId) -> u64 {
-    endpoints
-        .services
-        .get(&service)
-        .map_or(0, |it| it.candidate_share.into())
+    endpoints.services.get(&service).map_or(0, |it| it.candidate_share.into())
 }
 
 /// The smallest weights that give the share, or else the closest ones that fit into the table of a service.
@@ -70,12 +57,9 @@ fn weights([stable, candidates]: [u64; 2], share: u64) -> [u32; 2] {
         |pair: [u64; 2]| (pair[1] * candidates * 1_000_000 / slots(pair)).abs_diff(share * 10_000);
     let divisor = (100 - share) * candidates;
     let pair = |old: u64| [old, ((old * stable * share + divisor / 2) / divisor).max(1)];
-    let fitting = (1..)
-        .map(pair)
-        .take_while(|pair| slots(*pair) <= SLOTS_MAX as u64);
+    let fitting = (1..).map(pair).take_while(|pair| slots(*pair) <= SLOTS_MAX as u64);
     let best = fitting.min_by_key(|pair| error(*pair).max(ERROR_TOLERATED));
-    best.unwrap_or(pair(1))
-        .map(|weight| u32::try_from(weight).unwrap_or(u32::MAX))
+    best.unwrap_or(pair(1)).map(|weight| u32::try_from(weight).unwrap_or(u32::MAX))
 }
 
 #[cfg(test)]
@@ -96,10 +80,7 @@ mod tests {
             let candidates = (stable * share).div_ceil(100);
             let [old, new] = weights([stable, candidates], share).map(u64::from);
             let thousandths = new * candidates * 1000 / (old * stable + new * candidates);
-            assert!(
-                thousandths.abs_diff(share * 10) <= 10,
-                "{share}% of {stable}: {thousandths}"
-            );
+            assert!(thousandths.abs_diff(share * 10) <= 10, "{share}% of {stable}: {thousandths}");
         }
     }
 }

@@ -43,10 +43,7 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
         candidate_share: 0,
         routing: types::endpoint_table::Routing::default(),
         ports: vec![],
-        virtual_ips: vec![VirtualIp {
-            network,
-            address: VIP.parse().unwrap(),
-        }],
+        virtual_ips: vec![VirtualIp { network, address: VIP.parse().unwrap() }],
         aliases: vec![],
     };
     let endpoints = EndpointTable {
@@ -172,10 +169,6 @@ fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
         Arc::make_mut(endpoints.tasks.values_mut().next_back().unwrap()).is_candidate = true;
         Arc::make_mut(endpoints.services.values_mut().next().unwrap()).candidate_share = share;
         let view = NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints));
-        assert_eq!(
-            backends_of(view, lost),
-            expected,
-            "{share}% without {lost:?}"
-        );
+        assert_eq!(backends_of(view, lost), expected, "{share}% without {lost:?}");
     }
 }

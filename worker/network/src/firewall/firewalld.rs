@@ -102,10 +102,7 @@ mod tests {
             ("ports: 1-1024/tcp", true),
             ("rule port port=\"80\" protocol=\"tcp\" accept", true),
             ("target: ACCEPT\n  interfaces: sw-+\n  sources: ", false),
-            (
-                "target: ACCEPT\n  interfaces: sw-+\n  sources: 10.0.0.0/8",
-                true,
-            ),
+            ("target: ACCEPT\n  interfaces: sw-+\n  sources: 10.0.0.0/8", true),
         ] {
             assert_eq!(is_open(&[zone.to_owned()], "tcp", 80), expected, "{zone}");
         }

@@ -124,11 +124,7 @@ fn drops_all(rules: &str, rule: &str, depth: usize) -> bool {
 /// The firewall, if these rules close ports by default.
 pub(super) fn firewall(rules: &str) -> Option<Firewall> {
     let is_ufw = rules_of(rules, "INPUT").any(|rule| rule.starts_with("-j ufw"));
-    let firewall = if is_ufw {
-        Firewall::Ufw
-    } else {
-        Firewall::Iptables
-    };
+    let firewall = if is_ufw { Firewall::Ufw } else { Firewall::Iptables };
     is_closed(rules, "INPUT").then_some(firewall)
 }
 
@@ -166,10 +162,7 @@ mod tests {
             (DOCKER, "-I 2, -I 3"),
             (UFW, "-I 2, -I 3"),
             ("-A FORWARD -j REJECT --reject-with x\n", "-I 1, -I 2"),
-            (
-                "-A FORWARD -j END\n-A END -j LOG\n-A END -j DROP\n",
-                "-I 1, -I 2",
-            ),
+            ("-A FORWARD -j END\n-A END -j LOG\n-A END -j DROP\n", "-I 1, -I 2"),
             (&format!("{DOCKER}{ours}"), ""),
             (&format!("-P FORWARD ACCEPT\n{ours}"), ""),
             (&format!("{ours}{UFW}"), "-D -i, -D -o, -I 2, -I 3"),
@@ -189,14 +182,8 @@ mod tests {
         for (rule, expected) in [
             ("ufw-user-input -p tcp -m tcp --dport 80 -j ACCEPT", true),
             ("ufw-user-input -p udp -m udp --dport 80 -j ACCEPT", false),
-            (
-                "ufw-user-input -p tcp --dport 80 -j ufw-user-limit-accept",
-                true,
-            ),
-            (
-                "INPUT -p tcp -m multiport --dports 22,70:90 -j ACCEPT",
-                true,
-            ),
+            ("ufw-user-input -p tcp --dport 80 -j ufw-user-limit-accept", true),
+            ("INPUT -p tcp -m multiport --dports 22,70:90 -j ACCEPT", true),
             ("INPUT -p tcp -m tcp --dport 8080 -j ACCEPT", false),
             ("INPUT -s 192.0.2.0/24 -j ACCEPT", true),
             ("INPUT -i lo -j ACCEPT", false),

@@ -25,10 +25,8 @@ fn interfaces(data_path: &str) -> Option<Vec<String>> {
         loopbacks: ["lo", "dummy0"].map(LinkName::existing).into(),
         ..Observed::default()
     };
-    let addresses: Vec<IpAddr> = data_path
-        .split_ascii_whitespace()
-        .map(|address| address.parse().unwrap())
-        .collect();
+    let addresses: Vec<IpAddr> =
+        data_path.split_ascii_whitespace().map(|address| address.parse().unwrap()).collect();
     let interfaces = interfaces_of(&addresses, &observed)?;
     Some(interfaces.into_iter().collect())
 }

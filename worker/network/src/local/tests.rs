@@ -8,44 +8,22 @@ fn net(text: &str) -> IpNet {
 
 fn subnet(text: &str, range: &str) -> LocalSubnet {
     let subnet = net(text);
-    LocalSubnet {
-        subnet,
-        range: net(range),
-        gateway: first_host(subnet),
-    }
+    LocalSubnet { subnet, range: net(range), gateway: first_host(subnet) }
 }
 
 #[test]
 fn pools_in_use_are_skipped() {
     let mut subnets = LocalSubnets::default();
     let node = NodeId::from_number(1);
-    let taken = [
-        net("172.17.0.0/16"),
-        net("172.18.4.0/24"),
-        net("10.0.0.0/8"),
-    ];
-    assert!(
-        subnets
-            .choose(SubnetPurpose::Outbound, node, &taken)
-            .unwrap()
-    );
-    assert!(
-        !subnets
-            .choose(SubnetPurpose::Outbound, node, &taken)
-            .unwrap()
-    );
-    let [ipv4, ipv6] = subnets.outbound() else {
-        panic!("{subnets:?}")
-    };
-    assert_eq!(
-        (ipv4.subnet, ipv4.gateway),
-        (net("172.19.0.0/16"), "172.19.0.1".parse().unwrap())
-    );
+    let taken = [net("172.17.0.0/16"), net("172.18.4.0/24"), net("10.0.0.0/8")];
+    assert!(subnets.choose(SubnetPurpose::Outbound, node, &taken).unwrap());
+    assert!(!subnets.choose(SubnetPurpose::Outbound, node, &taken).unwrap());
+    let [ipv4, ipv6] = subnets.outbound() else { panic!("{subnets:?}") };
+    assert_eq!((ipv4.subnet, ipv4.gateway), (net("172.19.0.0/16"), "172.19.0.1".parse().unwrap()));
     assert!(net("fd00::/8").contains(&ipv6.subnet) && ipv6.subnet.prefix_len() == 64);
     let everything = [net("0.0.0.0/0")];
-    let error = LocalSubnets::default()
-        .choose(SubnetPurpose::Outbound, node, &everything)
-        .unwrap_err();
+    let error =
+        LocalSubnets::default().choose(SubnetPurpose::Outbound, node, &everything).unwrap_err();
     assert!(matches!(error, Error::NoSubnet), "{error}");
 }
 
@@ -83,10 +61,7 @@ fn address_keeps_its_mac_address_while_others_are_free() {
         (None, "10.5.0.2/24"),
         (Some([4; 6]), "10.5.0.2/24"),
     ] {
-        let chosen = ChosenAddresses {
-            mac,
-            ..ChosenAddresses::default()
-        };
+        let chosen = ChosenAddresses { mac, ..ChosenAddresses::default() };
         let given = subnets.allocate(&pool, false, &chosen, &BTreeSet::new());
         assert_eq!(given.unwrap()[0].1, net(expected), "{mac:?}");
     }
@@ -103,18 +78,14 @@ fn ranges_and_families() {
     let mut taken = BTreeSet::new();
     let mut all = Vec::new();
     for _ in 0..5 {
-        let given = subnets
-            .allocate(&pool, true, &ChosenAddresses::default(), &taken)
-            .unwrap();
+        let given = subnets.allocate(&pool, true, &ChosenAddresses::default(), &taken).unwrap();
         taken.extend(given.iter().map(|(_, address)| address.addr()));
         all.extend(given.iter().map(|(_, address)| address.to_string()));
     }
     // When a subnet is exhausted, the next one of its family is used.
     assert_eq!(all[..2], ["10.5.0.16/24", "fd05::2/64"]);
     assert_eq!(all[8..], ["10.6.0.2/24", "fd05::6/64"]);
-    let only_ipv4 = subnets
-        .allocate(&pool, false, &ChosenAddresses::default(), &taken)
-        .unwrap();
+    let only_ipv4 = subnets.allocate(&pool, false, &ChosenAddresses::default(), &taken).unwrap();
     assert_eq!(only_ipv4.len(), 1);
 }
 
@@ -124,9 +95,7 @@ fn unused_outbound_bridge_gets_another_subnet() {
     let mut choose = |is_used, taken: &[IpNet]| {
         subnets.retain(|_| is_used);
         let node = NodeId::from_number(1);
-        subnets
-            .choose(SubnetPurpose::Outbound, node, taken)
-            .unwrap();
+        subnets.choose(SubnetPurpose::Outbound, node, taken).unwrap();
         subnets.outbound()[0].subnet
     };
     let (first, second) = (net("172.17.0.0/16"), net("172.18.0.0/16"));
@@ -138,10 +107,7 @@ fn unused_outbound_bridge_gets_another_subnet() {
 #[test]
 fn chosen_addresses_must_be_free() {
     let mut subnets = LocalSubnets::default();
-    let pool = [
-        subnet("10.5.0.0/29", "10.5.0.0/29"),
-        subnet("fd05::/64", "fd05::/64"),
-    ];
+    let pool = [subnet("10.5.0.0/29", "10.5.0.0/29"), subnet("fd05::/64", "fd05::/64")];
     let taken = BTreeSet::from(["10.5.0.3".parse().unwrap()]);
     for (chosen, expected) in [
         ("10.5.0.5", "10.5.0.5/29"),

@@ -33,14 +33,9 @@ pub(crate) fn route_replies(
     rule.header.family = family(gateway);
     rule.header.table = MESH_TABLE;
     rule.header.action = RuleAction::ToTable;
-    rule.attributes = vec![
-        RuleAttribute::FwMark(nft::mesh::MARK),
-        RuleAttribute::FwMask(nft::mesh::MARK),
-    ];
-    let rule = Request {
-        message: RouteNetlinkMessage::NewRule(rule),
-        flags: CREATE,
-    };
+    rule.attributes =
+        vec![RuleAttribute::FwMark(nft::mesh::MARK), RuleAttribute::FwMask(nft::mesh::MARK)];
+    let rule = Request { message: RouteNetlinkMessage::NewRule(rule), flags: CREATE };
     let mut route = RouteMessage::default();
     route.header.address_family = family(gateway);
     route.header.table = MESH_TABLE;
@@ -48,10 +43,8 @@ pub(crate) fn route_replies(
     match replies {
         ReplyRoute::Direct => {
             route.header.kind = RouteType::Unicast;
-            route.attributes = vec![
-                RouteAttribute::Oif(index),
-                RouteAttribute::Gateway(gateway.into()),
-            ];
+            route.attributes =
+                vec![RouteAttribute::Oif(index), RouteAttribute::Gateway(gateway.into())];
         }
         // IPv6 rejects packets on all other routes through the loopback interface.
         ReplyRoute::ThroughLoopback | ReplyRoute::ThroughNeighbors => {
@@ -63,10 +56,7 @@ pub(crate) fn route_replies(
             ];
         }
     }
-    let route = Request {
-        message: RouteNetlinkMessage::NewRoute(route),
-        flags: PUT,
-    };
+    let route = Request { message: RouteNetlinkMessage::NewRoute(route), flags: PUT };
     // A placeholder: the packet filter replaces it with the MAC address of the node.
     let placeholder = types::network::node_mac(0);
     let mut requests = vec![rule, route, add_neighbor(index, gateway, placeholder)];
@@ -90,12 +80,7 @@ fn add_local_route(index: u32, subnet: nft::mesh::Subnet) -> Request {
     route.header.protocol = RouteProtocol::Static;
     route.header.kind = RouteType::Local;
     route.header.scope = RouteScope::Host;
-    route.attributes = vec![
-        RouteAttribute::Oif(index),
-        RouteAttribute::Destination(subnet.address.into()),
-    ];
-    Request {
-        message: RouteNetlinkMessage::NewRoute(route),
-        flags: PUT,
-    }
+    route.attributes =
+        vec![RouteAttribute::Oif(index), RouteAttribute::Destination(subnet.address.into())];
+    Request { message: RouteNetlinkMessage::NewRoute(route), flags: PUT }
 }

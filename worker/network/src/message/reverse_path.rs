@@ -25,17 +25,11 @@ pub(crate) fn add_reverse_path(index: u32, destination: IpNet) -> Request {
 }
 
 pub(crate) fn add_reverse_path_rule() -> Request {
-    Request {
-        message: RouteNetlinkMessage::NewRule(rule()),
-        flags: CREATE,
-    }
+    Request { message: RouteNetlinkMessage::NewRule(rule()), flags: CREATE }
 }
 
 pub(crate) fn delete_reverse_path_rule() -> Request {
-    Request {
-        message: RouteNetlinkMessage::DelRule(rule()),
-        flags: 0,
-    }
+    Request { message: RouteNetlinkMessage::DelRule(rule()), flags: 0 }
 }
 
 fn rule() -> RuleMessage {

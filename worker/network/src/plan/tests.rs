@@ -8,40 +8,18 @@ fn name(text: &str) -> LinkName {
 }
 
 fn bridge(mtu: u32) -> Link {
-    Link {
-        kind: LinkKind::Bridge,
-        mac: Some([2, 0x4e, 0, 0, 0, 1]),
-        mtu,
-        is_up: true,
-        port: None,
-    }
+    Link { kind: LinkKind::Bridge, mac: Some([2, 0x4e, 0, 0, 0, 1]), mtu, is_up: true, port: None }
 }
 
 fn veth(of: &str) -> Link {
     let port = Some(BridgePort::container(name(of), false));
-    Link {
-        kind: LinkKind::Veth,
-        mac: None,
-        mtu: 1450,
-        is_up: true,
-        port,
-    }
+    Link { kind: LinkKind::Veth, mac: None, mtu: 1450, is_up: true, port }
 }
 
 fn tunnel(vni: u32, of: &str) -> Link {
     let local = "10.0.0.1".parse().unwrap();
-    let kind = LinkKind::Vxlan {
-        vni,
-        port: 4789,
-        local,
-    };
-    Link {
-        kind,
-        mac: None,
-        mtu: 1450,
-        is_up: true,
-        port: Some(BridgePort::tunnel(name(of))),
-    }
+    let kind = LinkKind::Vxlan { vni, port: 4789, local };
+    Link { kind, mac: None, mtu: 1450, is_up: true, port: Some(BridgePort::tunnel(name(of))) }
 }
 
 const NEAR: Mac = [2, 0x42, 10, 0, 1, 5];
@@ -53,28 +31,17 @@ fn whole() -> KernelState {
     state.links.insert(name("sw-o1"), bridge(1450));
     state.links.insert(name("sw-x1"), tunnel(4096, "sw-o1"));
     state.links.insert(name("sw-01"), veth("sw-o1"));
-    state
-        .addresses
-        .insert((name("sw-o1"), "10.0.1.1/24".parse().unwrap()));
+    state.addresses.insert((name("sw-o1"), "10.0.1.1/24".parse().unwrap()));
     state.port_macs.insert((name("sw-01"), NEAR));
     state.port_macs.insert((name("sw-x1"), FAR));
-    state
-        .tunnel_macs
-        .insert((name("sw-x1"), FAR), "10.0.0.2".parse().unwrap());
-    state
-        .neighbors
-        .insert((name("sw-o1"), "10.0.1.5".parse().unwrap()), NEAR);
-    state
-        .neighbors
-        .insert((name("sw-o1"), "10.0.1.6".parse().unwrap()), FAR);
+    state.tunnel_macs.insert((name("sw-x1"), FAR), "10.0.0.2".parse().unwrap());
+    state.neighbors.insert((name("sw-o1"), "10.0.1.5".parse().unwrap()), NEAR);
+    state.neighbors.insert((name("sw-o1"), "10.0.1.6".parse().unwrap()), FAR);
     state
 }
 
 fn texts(desired: &KernelState, observed: &KernelState) -> Vec<String> {
-    plan(desired, observed)
-        .iter()
-        .map(ToString::to_string)
-        .collect()
+    plan(desired, observed).iter().map(ToString::to_string).collect()
 }
 
 #[test]
@@ -103,11 +70,7 @@ fn changes_are_ordered_by_dependency() {
 
 #[test]
 fn removed_links_remove_their_entries() {
-    let expected = [
-        "remove link sw-01",
-        "remove link sw-o1",
-        "remove link sw-x1",
-    ];
+    let expected = ["remove link sw-01", "remove link sw-o1", "remove link sw-x1"];
     assert_eq!(texts(&KernelState::default(), &whole()), expected);
 }
 
@@ -117,9 +80,7 @@ fn each_difference_is_one_change() {
     let cases: [(Damage, &[&str]); 9] = [
         (
             |state| {
-                state
-                    .tunnel_macs
-                    .insert((name("sw-x1"), FAR), "10.0.0.3".parse().unwrap());
+                state.tunnel_macs.insert((name("sw-x1"), FAR), "10.0.0.3".parse().unwrap());
             },
             &["add FDB entry 02:42:0a:00:01:06 dst 10.0.0.2 dev sw-x1"],
         ),
@@ -137,24 +98,17 @@ fn each_difference_is_one_change() {
         ),
         (
             |state| {
-                state
-                    .neighbors
-                    .insert((name("sw-o1"), "10.0.1.9".parse().unwrap()), NEAR);
+                state.neighbors.insert((name("sw-o1"), "10.0.1.9".parse().unwrap()), NEAR);
             },
             &["remove neighbor 10.0.1.9 dev sw-o1"],
         ),
         (
             |state| {
-                state
-                    .addresses
-                    .insert((name("sw-o1"), "10.0.9.1/24".parse().unwrap()));
+                state.addresses.insert((name("sw-o1"), "10.0.9.1/24".parse().unwrap()));
             },
             &["remove address 10.0.9.1/24 dev sw-o1"],
         ),
-        (
-            |state| state.links.get_mut(&name("sw-01")).unwrap().mtu = 1400,
-            &["set up link sw-01"],
-        ),
+        (|state| state.links.get_mut(&name("sw-01")).unwrap().mtu = 1400, &["set up link sw-01"]),
         (
             |state| {
                 let link = state.links.get_mut(&name("sw-01")).unwrap();
@@ -162,17 +116,11 @@ fn each_difference_is_one_change() {
             },
             &["set up link sw-01"],
         ),
-        (
-            |state| drop(state.links.insert(name("sw-b2"), bridge(1500))),
-            &["remove link sw-b2"],
-        ),
+        (|state| drop(state.links.insert(name("sw-b2"), bridge(1500))), &["remove link sw-b2"]),
         // A port that left its bridge has lost its FDB entries.
         (
             |state| state.links.get_mut(&name("sw-01")).unwrap().port = None,
-            &[
-                "set up link sw-01",
-                "add FDB entry 02:42:0a:00:01:05 dev sw-01",
-            ],
+            &["set up link sw-01", "add FDB entry 02:42:0a:00:01:05 dev sw-01"],
         ),
     ];
     for (damage, expected) in cases {
@@ -188,13 +136,7 @@ fn neighbor_entries_are_added_again_after_link_was_down() {
     observed.links.get_mut(&name("sw-o1")).unwrap().is_up = false;
     let changes = texts(&whole(), &observed);
     assert_eq!(changes[0], "set up link sw-o1");
-    assert_eq!(
-        changes
-            .iter()
-            .filter(|change| change.starts_with("add neighbor"))
-            .count(),
-        2
-    );
+    assert_eq!(changes.iter().filter(|change| change.starts_with("add neighbor")).count(), 2);
 }
 
 #[test]
@@ -217,10 +159,7 @@ fn tunnel_with_other_settings_is_replaced() {
         observed.links.get_mut(&name(port)).unwrap().port = None;
     }
     let changes = texts(&whole(), &observed);
-    assert_eq!(
-        changes[..3],
-        ["add link sw-o1", "set up link sw-01", "set up link sw-x1"]
-    );
+    assert_eq!(changes[..3], ["add link sw-o1", "set up link sw-01", "set up link sw-x1"]);
     assert_eq!(changes.len(), 3 + 1 + 2 + 2, "{changes:?}");
 }
 
@@ -229,16 +168,10 @@ fn tunnel_with_other_settings_is_replaced() {
 fn device_of_encrypted_network_is_not_created() {
     let mut with = whole();
     let device = name("sw-t1");
-    let link = Link {
-        kind: LinkKind::Tap,
-        ..tunnel(4096, "sw-o1")
-    };
+    let link = Link { kind: LinkKind::Tap, ..tunnel(4096, "sw-o1") };
     with.links.insert(device.clone(), link);
     with.port_macs.insert((device.clone(), FAR));
-    let taken_up = [
-        "set up link sw-t1",
-        "add FDB entry 02:42:0a:00:01:06 dev sw-t1",
-    ];
+    let taken_up = ["set up link sw-t1", "add FDB entry 02:42:0a:00:01:06 dev sw-t1"];
     assert_eq!(texts(&with, &whole()), taken_up);
     let mut fresh = with.clone();
     fresh.links.get_mut(&device).unwrap().port = None;

@@ -49,12 +49,7 @@ impl Reconciler {
         request: &NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
         self.take_view();
-        let Some(before) = self
-            .reservations
-            .records
-            .all()
-            .get(&task)
-            .map(|it| Record::clone(it))
+        let Some(before) = self.reservations.records.all().get(&task).map(|it| Record::clone(it))
         else {
             return Ok(AttachmentChange::Unknown);
         };
@@ -64,10 +59,7 @@ impl Reconciler {
         if sandbox == before.sandbox {
             return Ok(AttachmentChange::Same);
         }
-        let record = Record {
-            sandbox,
-            ..before.clone()
-        };
+        let record = Record { sandbox, ..before.clone() };
         self.reservations.records.put(record.clone())?;
         let refusals = self.advance();
         let connected = match refused_port(&record.sandbox, &refusals) {
@@ -97,8 +89,7 @@ impl Reconciler {
                 let network = interface.network.map(|id| self.network_name(id));
                 let network = network.unwrap_or_default();
                 let inside = (&namespace, self.mtu(interface), network.as_str());
-                self.links
-                    .add_on_device(interface, inside, (parent, *kind, mode))?;
+                self.links.add_on_device(interface, inside, (parent, *kind, mode))?;
             }
         }
         let route = match &self.view {
@@ -112,9 +103,7 @@ impl Reconciler {
 
     fn mtu(&self, interface: &Interface) -> u32 {
         match &self.view {
-            Some(view) => self
-                .inputs(view, &[])
-                .mtu(interface.network, interface.requested_mtu),
+            Some(view) => self.inputs(view, &[]).mtu(interface.network, interface.requested_mtu),
             None => MTU_DEFAULT,
         }
     }
@@ -136,9 +125,8 @@ impl Reconciler {
 fn remove_devices(before: &Record, now: &Record) -> Result<(), Error> {
     let remains = |one: &Interface| now.sandbox.interfaces.iter().any(|it| it.name == one.name);
     let before = before.sandbox.interfaces.iter();
-    let removed: Vec<&Interface> = before
-        .filter(|one| one.port().is_none() && !remains(one))
-        .collect();
+    let removed: Vec<&Interface> =
+        before.filter(|one| one.port().is_none() && !remains(one)).collect();
     let (false, Some(process)) = (removed.is_empty(), now.process) else {
         return Ok(());
     };
@@ -151,20 +139,14 @@ fn remove_devices(before: &Record, now: &Record) -> Result<(), Error> {
 /// Returns the error of an interface that could not be created.
 fn refused_port(sandbox: &Sandbox, refusals: &[FailedChange]) -> Option<Error> {
     let is_own = |name: &LinkName| {
-        sandbox
-            .interfaces
-            .iter()
-            .any(|interface| match &interface.base {
-                InterfaceKind::Bridge { bridge, port, .. } => name == port || name == bridge,
-                InterfaceKind::Device { .. } => false,
-            })
+        sandbox.interfaces.iter().any(|interface| match &interface.base {
+            InterfaceKind::Bridge { bridge, port, .. } => name == port || name == bridge,
+            InterfaceKind::Device { .. } => false,
+        })
     };
     let refusal = refusals.iter().find(|refusal| match &refusal.change {
         Change::AddLink(name, _) | Change::SetLink(name, _) => is_own(name),
         _ => false,
     })?;
-    Some(Error::Change {
-        change: refusal.change.to_string(),
-        source: refusal.errno.into(),
-    })
+    Some(Error::Change { change: refusal.change.to_string(), source: refusal.errno.into() })
 }

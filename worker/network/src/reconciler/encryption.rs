@@ -31,10 +31,7 @@ impl Encryption {
         Self {
             guard: None,
             rules: EncryptedNetworks::default(),
-            state: EncryptionState {
-                wireguard,
-                ..EncryptionState::default()
-            },
+            state: EncryptionState { wireguard, ..EncryptionState::default() },
             tunnels,
         }
     }
@@ -106,9 +103,7 @@ impl Encryption {
                 .collect(),
         };
         let missing = devices.into_iter();
-        missing
-            .map(|device| format!("encrypted network has no tunnel device: {device}"))
-            .collect()
+        missing.map(|device| format!("encrypted network has no tunnel device: {device}")).collect()
     }
 
     /// Publishes the desired tunnels if they have changed.

@@ -82,11 +82,7 @@ impl Filters {
     /// previous daemon.
     pub(super) fn new(records: &Records, uses_egress_hook: bool) -> Self {
         let sandboxes = records.all().values().map(|record| &record.sandbox);
-        Self {
-            publishers: publishers(sandboxes).collect(),
-            uses_egress_hook,
-            ..Self::default()
-        }
+        Self { publishers: publishers(sandboxes).collect(), uses_egress_hook, ..Self::default() }
     }
 
     fn balance(&mut self, view: &Arc<NetworkInputs>) -> Arc<BalancerInputs> {
@@ -113,10 +109,8 @@ impl Filters {
             inside.unreset.retain(|one| !endpoints.exists(one));
             inside.unreset.extend(ended.iter().filter(of_container));
         }
-        self.unreset
-            .retain(|address| !endpoints.has_address(*address));
-        self.unreset
-            .extend(ended.iter().map(|(_, address)| *address));
+        self.unreset.retain(|address| !endpoints.has_address(*address));
+        self.unreset.extend(ended.iter().map(|(_, address)| *address));
     }
 
     /// Time of the next update; `None` if all rules are up to date.
@@ -125,12 +119,8 @@ impl Filters {
         let mut sandboxes = self.sandboxes.values();
         let is_outdated = sandboxes.any(|inside| !Arc::ptr_eq(&inside.applied, balance));
         let next = is_outdated.then(|| self.paused_until.unwrap_or_else(Instant::now));
-        let times = [
-            next,
-            self.repeat_containers_at,
-            self.repeat_node_at,
-            self.relayed.update_at(),
-        ];
+        let times =
+            [next, self.repeat_containers_at, self.repeat_node_at, self.relayed.update_at()];
         times.into_iter().flatten().min()
     }
 
@@ -154,8 +144,7 @@ impl Filters {
         self.sandboxes.retain(|task, _| lives(task));
         let balance = self.balance(view);
         let ended = self.publishers.extract_if(.., |task, _| !lives(task));
-        self.unreset
-            .extend(ended.flat_map(|(_, addresses)| addresses));
+        self.unreset.extend(ended.flat_map(|(_, addresses)| addresses));
         let publishing = publishers(sandboxes.iter().copied());
         self.publishers.extend(publishing);
         if let Err(error) = forward(view, &sandboxes, facts) {
@@ -383,7 +372,5 @@ fn forward(
 
 /// Start of the round-robin sequence, different in each namespace.
 fn seed(id: &str) -> u64 {
-    id.bytes().fold(0, |seed: u64, digit| {
-        seed.wrapping_mul(36).wrapping_add(digit.into())
-    })
+    id.bytes().fold(0, |seed: u64, digit| seed.wrapping_mul(36).wrapping_add(digit.into()))
 }

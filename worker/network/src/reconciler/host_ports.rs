@@ -24,12 +24,7 @@ struct HeldPort {
 
 impl HeldPort {
     fn new(port: &PublishedPort, holder: String) -> Self {
-        Self {
-            protocol: port.protocol,
-            number: port.published_port,
-            address: port.host_ip,
-            holder,
-        }
+        Self { protocol: port.protocol, number: port.published_port, address: port.host_ip, holder }
     }
 
     /// Whether both ports have the same number and an address in common.
@@ -145,12 +140,8 @@ mod tests {
             (vec![port("", used)], &std::process::id().to_string()),
         ] {
             let shown = format!("{requested:?}");
-            let assigned = assign(
-                (requested, vec![]),
-                "new",
-                [&web].into_iter(),
-                &ReservedPorts::default(),
-            );
+            let assigned =
+                assign((requested, vec![]), "new", [&web].into_iter(), &ReservedPorts::default());
             let result = assigned.map_or_else(
                 |error| error.to_string(),
                 |ports| ports[0].published_port.to_string(),
@@ -192,10 +183,7 @@ mod tests {
 
     #[test]
     fn ranges_avoid_used_ports() {
-        let range = || PortRange {
-            port: port("127.0.0.9", 81),
-            last: 82,
-        };
+        let range = || PortRange { port: port("127.0.0.9", 81), last: 82 };
         let none = ReservedPorts::default();
         let numbers = |requested, ranges| -> Result<Vec<u16>, String> {
             let ports = assign((requested, ranges), "new", [].into_iter(), &none);

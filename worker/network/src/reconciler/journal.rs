@@ -20,10 +20,7 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn new(counters: Arc<Counters>) -> Self {
-        Self {
-            counters,
-            logged: BTreeSet::new(),
-        }
+        Self { counters, logged: BTreeSet::new() }
     }
 
     /// Logs a recurring message only the first time.

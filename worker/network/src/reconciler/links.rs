@@ -107,11 +107,7 @@ impl Links {
         }
         let inside = |port: &LinkName| {
             let (namespace, interface) = containers.get(port)?;
-            Some(ContainerEnd {
-                namespace,
-                name: &interface.name,
-                mac: interface.mac,
-            })
+            Some(ContainerEnd { namespace, name: &interface.name, mac: interface.mac })
         };
         let refusals = self.kernel.apply(changes, &inside);
         refusals.map_err(Error::kernel("change the node's links"))
@@ -208,10 +204,7 @@ impl Links {
             mtu,
             namespace: namespace.as_fd(),
         };
-        match self
-            .kernel
-            .execute_one(message::add_on_device(device, info, data, &inner))
-        {
+        match self.kernel.execute_one(message::add_on_device(device, info, data, &inner)) {
             // Created earlier.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) if error.raw_os_error() == Some(Errno::OPNOTSUPP.raw_os_error()) => {

@@ -56,11 +56,7 @@ impl Reconciler {
 /// Whether two ports have the same effect on the bridges, the packet filter and IP forwarding.
 fn is_alike(one: &Interface, other: &Interface) -> bool {
     let effect = |it: &Interface| match &it.base {
-        InterfaceKind::Bridge {
-            bridge,
-            is_isolated,
-            ..
-        } => Some((
+        InterfaceKind::Bridge { bridge, is_isolated, .. } => Some((
             (bridge.clone(), *is_isolated, it.requested_mtu),
             (it.gateways.is_empty(), it.address(false).is_some()),
         )),

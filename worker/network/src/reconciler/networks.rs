@@ -130,12 +130,10 @@ impl Reservations {
             subnets.map(move |subnet| (subnet.subnet, user.clone()))
         });
         let own = self.networks.all().values();
-        let own = own
-            .filter(|network| !network.spec.config_only)
-            .flat_map(|network| {
-                let pools = network.spec.pools.iter();
-                pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
-            });
+        let own = own.filter(|network| !network.spec.config_only).flat_map(|network| {
+            let pools = network.spec.pools.iter();
+            pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
+        });
         let bridge = self.records.subnets.of(DEFAULT_BRIDGE).iter();
         let bridge = bridge.map(|one| (one.subnet, "network bridge".to_owned()));
         let others = self.records.subnets.all();
@@ -148,11 +146,9 @@ impl Reservations {
 fn check_free(subnet: IpNet, taken: &[(IpNet, String)]) -> Result<(), Error> {
     match taken.iter().find(|(other, _)| overlap(other, &subnet)) {
         None => Ok(()),
-        Some((other, user)) => Err(Error::SubnetTaken {
-            subnet,
-            other: *other,
-            user: user.clone(),
-        }),
+        Some((other, user)) => {
+            Err(Error::SubnetTaken { subnet, other: *other, user: user.clone() })
+        }
     }
 }
 
@@ -169,12 +165,7 @@ fn complete_pools(
         let mut families = pools.iter().map(|pool| pool.subnet.addr().is_ipv4());
         families.any(|family| family == is_ipv4)
     };
-    let pool = |subnet| AddressPool {
-        subnet,
-        range: None,
-        gateway: None,
-        aux: [].into(),
-    };
+    let pool = |subnet| AddressPool { subnet, range: None, gateway: None, aux: [].into() };
     if network.spec.ipv4 && !has(pools, true) {
         pools.insert(0, pool(free_ipv4(&taken)?));
     }
@@ -231,25 +222,10 @@ mod tests {
             (1, "", false, "172.18.0.0/16 via 172.18.0.1"),
             (1, "", false, "network with name n1 already exists"),
             (2, "10.1.0.0/24", false, "10.1.0.0/24 via 10.1.0.1"),
-            (
-                3,
-                "10.1.0.128/25",
-                false,
-                "10.1.0.0/24, which network n2 uses",
-            ),
-            (
-                3,
-                "10.9.0.0/16",
-                false,
-                "10.9.0.0/24, which this machine uses",
-            ),
+            (3, "10.1.0.128/25", false, "10.1.0.0/24, which network n2 uses"),
+            (3, "10.9.0.0/16", false, "10.9.0.0/24, which this machine uses"),
             (3, "172.18.9.0/24", false, "which network n1 uses"),
-            (
-                3,
-                "fd00:3::/64",
-                true,
-                "172.19.0.0/16 via 172.19.0.1 fd00:3::/64 via fd00:3::1",
-            ),
+            (3, "fd00:3::/64", true, "172.19.0.0/16 via 172.19.0.1 fd00:3::/64 via fd00:3::1"),
         ] {
             let created = reservations.create_network(network(number, subnets, ipv6), &view);
             let shown = created.map_or_else(
@@ -266,9 +242,7 @@ mod tests {
         }
         let reopened = Reservations::open(dir.path()).unwrap();
         assert_eq!(reopened.networks.all(), reservations.networks.all());
-        reservations
-            .remove_network(NetworkId::from_number(2))
-            .unwrap();
+        reservations.remove_network(NetworkId::from_number(2)).unwrap();
         let again = reservations.create_network(network(4, "10.1.0.0/24", false), &view);
         again.unwrap();
     }

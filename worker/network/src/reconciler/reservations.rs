@@ -50,10 +50,7 @@ impl Reservations {
         if record.process == Some(process) {
             return Ok(record);
         }
-        let record = Record {
-            process: Some(process),
-            ..record
-        };
+        let record = Record { process: Some(process), ..record };
         self.records.put(record.clone())?;
         Ok(record)
     }
@@ -61,9 +58,7 @@ impl Reservations {
     /// Running containers with their init processes.
     pub(super) fn processes(&self) -> Vec<(Sandbox, u32)> {
         let running = self.records.running().into_iter();
-        running
-            .filter_map(|record| Some((record.sandbox.clone(), record.process?.pid)))
-            .collect()
+        running.filter_map(|record| Some((record.sandbox.clone(), record.process?.pid))).collect()
     }
 
     /// Returns the reservation of a task. It never changes.
@@ -79,9 +74,7 @@ impl Reservations {
         let view = view.ok_or(Error::NoView)?;
         let networks = request.attachments.iter().map(|one| {
             let network = view.network(one.network);
-            network
-                .map(|network| (network, one))
-                .ok_or(Error::UnknownNetwork(one.network))
+            network.map(|network| (network, one)).ok_or(Error::UnknownNetwork(one.network))
         });
         let networks = networks.collect::<Result<Vec<_>, _>>()?;
         let publishes = !(request.host_ports.is_empty() && request.port_ranges.is_empty());
@@ -93,9 +86,7 @@ impl Reservations {
         let others = self.records.all().values().map(|record| &record.sandbox);
         let requested = (request.host_ports, request.port_ranges);
         let host_ports = host_ports::assign(requested, &request.name, others, held)?;
-        let needs_way_out = networks
-            .iter()
-            .any(|(network, _)| has_external_access(network));
+        let needs_way_out = networks.iter().any(|(network, _)| has_external_access(network));
         let outbound = if needs_way_out || (networks.is_empty() && publishes) {
             // Clients of a published port use either address family.
             let has_ipv6 = publishes || networks.iter().any(|(network, _)| network.spec.ipv6);
@@ -121,10 +112,7 @@ impl Reservations {
             ..sandbox::plan(task, &planned, &outbound)?
         };
         self.assign_gateways(&mut sandbox, &request.chosen, view);
-        self.records.put(Record {
-            sandbox: sandbox.clone(),
-            process: None,
-        })?;
+        self.records.put(Record { sandbox: sandbox.clone(), process: None })?;
         Ok(sandbox)
     }
 
@@ -180,17 +168,10 @@ impl Reservations {
             } else {
                 Vec::new()
             };
-            let planned = PlannedAttachment {
-                network,
-                attachment,
-                local: &local,
-                chosen,
-            };
+            let planned = PlannedAttachment { network, attachment, local: &local, chosen };
             sandbox::extend(&mut sandbox, &planned, &outbound)?;
         }
-        sandbox
-            .interfaces
-            .retain(|one| !replaced.contains(&one.name));
+        sandbox.interfaces.retain(|one| !replaced.contains(&one.name));
         if let Some(view) = view {
             self.assign_gateways(&mut sandbox, &request.chosen, view);
         }
@@ -293,18 +274,12 @@ impl Reservations {
         let records = self.records.all().values();
         let interfaces = records.flat_map(|record| &record.sandbox.interfaces);
         let on_it = interfaces.filter(|interface| interface.network == network);
-        on_it
-            .flat_map(|interface| interface.addresses.iter().map(IpNet::addr))
-            .collect()
+        on_it.flat_map(|interface| interface.addresses.iter().map(IpNet::addr)).collect()
     }
 
     /// Releases all other tasks, and the subnets of unused networks.
     pub(super) fn retain(&mut self, known: &BTreeSet<TaskId>) -> Result<(), Error> {
-        let unknown = self
-            .records
-            .all()
-            .keys()
-            .filter(|task| !known.contains(task));
+        let unknown = self.records.all().keys().filter(|task| !known.contains(task));
         for task in unknown.copied().collect::<Vec<_>>() {
             self.records.remove(task)?;
         }
@@ -317,10 +292,7 @@ impl Reservations {
         let records = self.records.all().values();
         let interfaces = records.flat_map(|record| &record.sandbox.interfaces);
         let used: BTreeSet<Option<NetworkId>> = interfaces.map(|one| one.network).collect();
-        if self
-            .records
-            .subnets
-            .retain(|network| used.contains(&network))
+        if self.records.subnets.retain(|network| used.contains(&network))
             && let Err(error) = self.records.save_subnets()
         {
             // The next daemon releases them again, and a full disk must not prevent its start.

@@ -65,11 +65,7 @@ impl Firewalld {
         if wanted.is_empty() {
             rules.clear().map_err(std::io::Error::other)?;
             // An earlier attempt may have removed it.
-            drop(
-                links
-                    .kernel
-                    .execute_one(message::delete_reverse_path_rule()),
-            );
+            drop(links.kernel.execute_one(message::delete_reverse_path_rule()));
             return Ok(());
         }
         for (bridge, destination) in wanted {
@@ -99,11 +95,7 @@ impl Firewalld {
 fn routes(network: &Network) -> impl Iterator<Item = (LinkName, IpNet)> {
     let subnets = network.subnets.iter().filter(|it| it.gateway.is_ipv6());
     subnets.map(|subnet| {
-        let sources = if network.spec.ingress {
-            Ipv6Net::default().into()
-        } else {
-            subnet.subnet
-        };
+        let sources = if network.spec.ingress { Ipv6Net::default().into() } else { subnet.subnet };
         (bridge_of(network), sources)
     })
 }

@@ -137,10 +137,7 @@ impl Reconciler {
                 break;
             }
         }
-        for record in running
-            .iter()
-            .filter(|record| again.contains(&record.sandbox.task))
-        {
+        for record in running.iter().filter(|record| again.contains(&record.sandbox.task)) {
             if let Err(error) = self.connect(record) {
                 log_error(&error);
             }
@@ -155,13 +152,11 @@ impl Reconciler {
             match self.missing_objects(record) {
                 Ok(missing) if missing.is_empty() => {}
                 Ok(missing) => {
-                    passed
-                        .differences
-                        .extend(missing.into_iter().map(|what| Difference {
-                            kind: ChangeKind::Container,
-                            network: None,
-                            description: format!("in task {task}: {what}"),
-                        }));
+                    passed.differences.extend(missing.into_iter().map(|what| Difference {
+                        kind: ChangeKind::Container,
+                        network: None,
+                        description: format!("in task {task}: {what}"),
+                    }));
                     if let Err(error) = self.connect(record) {
                         let error = failure::chain(&error);
                         passed.unrepaired.push(format!("in task {task}: {error}"));
@@ -184,11 +179,7 @@ impl Reconciler {
         let mtus = self.mtus(&record.sandbox);
         let missing = container_side::missing(&namespace, &record.sandbox, &mtus);
         let missing = missing.map_err(Error::kernel("read a container's interfaces"))?;
-        if process.is_alive() {
-            Ok(missing)
-        } else {
-            Err(Error::Gone(task))
-        }
+        if process.is_alive() { Ok(missing) } else { Err(Error::Gone(task)) }
     }
 
     pub(super) fn verify(&mut self, replies: Vec<Reply<VerifyResult>>) {
@@ -212,10 +203,7 @@ impl Reconciler {
                 let text = error.to_string();
                 for reply in replies {
                     let error = io::Error::other(text.clone());
-                    response(
-                        reply,
-                        Err(Error::kernel("verify the node's network")(error)),
-                    );
+                    response(reply, Err(Error::kernel("verify the node's network")(error)));
                 }
             }
         }
@@ -269,16 +257,10 @@ fn networks_of_links(
 /// Tasks whose interfaces are recreated by these changes.
 fn recreated(changes: &[Change], running: &[Arc<Record>]) -> Vec<TaskId> {
     let is_made = |port: &LinkName| {
-        changes
-            .iter()
-            .any(|change| matches!(change, Change::AddLink(name, _) if name == port))
+        changes.iter().any(|change| matches!(change, Change::AddLink(name, _) if name == port))
     };
     let interfaces = running.iter().flat_map(|record| {
-        record
-            .sandbox
-            .interfaces
-            .iter()
-            .map(|interface| (record.sandbox.task, interface))
+        record.sandbox.interfaces.iter().map(|interface| (record.sandbox.task, interface))
     });
     let made = interfaces.filter(|(_, interface)| interface.port().is_some_and(is_made));
     made.map(|(task, _)| task).collect()

@@ -8,19 +8,12 @@ use super::*;
 fn network(number: u128, driver: NetworkDriver, subnets: &[&str]) -> Network {
     let subnet = |range: &&str| {
         let subnet: IpNet = range.parse().unwrap();
-        Subnet {
-            subnet,
-            gateway: subnet.hosts().next().unwrap(),
-            vni: 4096,
-        }
+        Subnet { subnet, gateway: subnet.hosts().next().unwrap(), vni: 4096 }
     };
     Network {
         id: NetworkId::from_number(number),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            driver,
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { driver, ..NetworkSpec::default() },
         subnets: subnets.iter().map(subnet).collect(),
     }
 }
@@ -28,21 +21,14 @@ fn network(number: u128, driver: NetworkDriver, subnets: &[&str]) -> Network {
 fn attachment(network: &Network, addresses: &[&str]) -> NetworkAttachment {
     NetworkAttachment {
         network: network.id,
-        addresses: addresses
-            .iter()
-            .map(|address| address.parse().unwrap())
-            .collect(),
+        addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
         aliases: vec![],
     }
 }
 
 fn local(subnet: &str, gateway: &str, address: &str) -> (LocalSubnet, IpNet) {
     let subnet: IpNet = subnet.parse().unwrap();
-    let subnet = LocalSubnet {
-        subnet,
-        range: subnet,
-        gateway: gateway.parse().unwrap(),
-    };
+    let subnet = LocalSubnet { subnet, range: subnet, gateway: gateway.parse().unwrap() };
     (subnet, address.parse().unwrap())
 }
 
@@ -106,22 +92,11 @@ fn interfaces_are_ordered_by_network_type() {
             "eth3 172.17.0.2/16,fd00::2/64 links= via=fd00::1",
         ]
     );
-    assert_eq!(
-        sandbox.own_addresses(),
-        ["10.0.1.5".parse::<IpAddr>().unwrap()]
-    );
+    assert_eq!(sandbox.own_addresses(), ["10.0.1.5".parse::<IpAddr>().unwrap()]);
     assert_eq!(sandbox.ingress().unwrap().name, "eth2");
-    let ports: Vec<_> = sandbox
-        .interfaces
-        .iter()
-        .filter_map(Interface::port)
-        .collect();
+    let ports: Vec<_> = sandbox.interfaces.iter().filter_map(Interface::port).collect();
     assert_eq!(ports.len(), 4);
-    assert!(
-        ports
-            .iter()
-            .all(|port| port.as_str().len() <= 15 && port.is_ours())
-    );
+    assert!(ports.iter().all(|port| port.as_str().len() <= 15 && port.is_ours()));
 }
 
 #[test]
@@ -132,10 +107,7 @@ fn invalid_attachments_are_reported() {
     for (network, text) in [
         (&overlay, "the task has no address on network \"\""),
         (&host, "network \"\" of driver host has no interfaces"),
-        (
-            &lan,
-            "network \"\" has no parent interface: create it with --opt parent=INTERFACE",
-        ),
+        (&lan, "network \"\" has no parent interface: create it with --opt parent=INTERFACE"),
     ] {
         let planned = PlannedAttachment {
             network,

@@ -68,11 +68,7 @@ fn only_the_preferred_key_of_a_node_has_its_address() {
         let peer = &device.peers[&theirs[key].public()];
         assert_eq!(*peer, Peer { endpoint, address });
     }
-    assert_eq!(
-        plan(&desired, &device),
-        [[]; 0],
-        "there is nothing left to do"
-    );
+    assert_eq!(plan(&desired, &device), [[]; 0], "there is nothing left to do");
 }
 
 #[test]
@@ -118,10 +114,8 @@ fn large_clusters_need_several_messages() {
         bytes[..8].copy_from_slice(&(u64::from(index) << 32 | u64::from(number)).to_be_bytes());
         PublicKey(bytes)
     };
-    let nodes = (2..1002).map(|index| PeerNode {
-        keys: vec![key(index, 1), key(index, 2)],
-        ..node(index, &[])
-    });
+    let nodes = (2..1002)
+        .map(|index| PeerNode { keys: vec![key(index, 1), key(index, 2)], ..node(index, &[]) });
     let desired = desired(&own, nodes.collect());
     let changes = plan(&desired, &Device::default());
     assert!(changes.len() > 1);

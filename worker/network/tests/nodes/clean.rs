@@ -8,10 +8,7 @@ use crate::lab::{Lab, Namespace, eventually, request};
 fn ours(node: &Namespace) -> Vec<String> {
     let links = node.ip("-o link show");
     let names = links.lines().filter_map(|line| line.split(": ").nth(1));
-    names
-        .filter(|name| name.starts_with("sw-"))
-        .map(str::to_owned)
-        .collect()
+    names.filter(|name| name.starts_with("sw-")).map(str::to_owned).collect()
 }
 
 #[tokio::test]
@@ -27,27 +24,12 @@ async fn released_tasks_leave_no_resources() {
     let task = lab.containers[one].0;
     lab.network(0).release(task).await.unwrap();
     let inside = lab.container(one).ip("-o link show");
-    assert!(
-        !inside.contains("eth0") && !inside.contains("eth1"),
-        "{inside}"
-    );
-    assert_eq!(
-        ours(&lab.nodes[0].namespace).len(),
-        4,
-        "two bridges and two ports"
-    );
+    assert!(!inside.contains("eth0") && !inside.contains("eth1"), "{inside}");
+    assert_eq!(ours(&lab.nodes[0].namespace).len(), 4, "two bridges and two ports");
     // The other container ends.
     lab.containers.remove(two);
-    eventually("removal of all links", || {
-        ours(&lab.nodes[0].namespace).is_empty().then_some(())
-    });
-    assert!(
-        lab.network(0)
-            .counts()
-            .repairs
-            .values()
-            .all(|count| *count == 0)
-    );
+    eventually("removal of all links", || ours(&lab.nodes[0].namespace).is_empty().then_some(()));
+    assert!(lab.network(0).counts().repairs.values().all(|count| *count == 0));
 }
 
 #[tokio::test]
@@ -106,12 +88,8 @@ async fn containers_keep_their_network_without_daemon() {
     }
     lab.stop(0);
     let endpoints = |lab: &Lab| {
-        lab.container(one)
-            .reaches(lab.container(two), "10.0.1.6".parse().unwrap())
-            .unwrap();
-        lab.container(two)
-            .reaches(lab.container(one), "10.0.1.5".parse().unwrap())
-            .unwrap();
+        lab.container(one).reaches(lab.container(two), "10.0.1.6".parse().unwrap()).unwrap();
+        lab.container(two).reaches(lab.container(one), "10.0.1.5".parse().unwrap()).unwrap();
     };
     endpoints(&lab);
     // Meanwhile a container exits, and another program creates an unknown link.
@@ -133,10 +111,7 @@ async fn containers_keep_their_network_without_daemon() {
     // Names are not stored.
     before.name.clear();
     assert_eq!(again, before);
-    lab.network(0)
-        .attach(task, lab.container(one).pid())
-        .await
-        .unwrap();
+    lab.network(0).attach(task, lab.container(one).pid()).await.unwrap();
 }
 
 /// Stops the daemon after each step of a container's start.
@@ -156,11 +131,8 @@ async fn crashed_daemon_leaves_no_resources() {
     for step in 0..3 {
         let task = types::TaskId::from_number(100 + step);
         let container = Namespace::new();
-        let mut reserved = lab
-            .network(0)
-            .reserve(task, request(vec![attachment.clone()], vec![]))
-            .await
-            .unwrap();
+        let mut reserved =
+            lab.network(0).reserve(task, request(vec![attachment.clone()], vec![])).await.unwrap();
         if step == 1 {
             // The links exist, but the daemon ended before it received the result.
             lab.network(0).attach(task, container.pid()).await.unwrap();
@@ -188,15 +160,8 @@ async fn crashed_daemon_leaves_no_resources() {
             assert!(inside.contains("10.0.1.5/24"), "step {step}: {inside}");
             assert!(container.ip("route").contains("default via"), "step {step}");
         }
-        lab.network(0)
-            .retain(std::collections::BTreeSet::new())
-            .await
-            .unwrap();
-        assert_eq!(
-            ours(&lab.nodes[0].namespace),
-            Vec::<String>::new(),
-            "step {step}"
-        );
+        lab.network(0).retain(std::collections::BTreeSet::new()).await.unwrap();
+        assert_eq!(ours(&lab.nodes[0].namespace), Vec::<String>::new(), "step {step}");
     }
 }
 

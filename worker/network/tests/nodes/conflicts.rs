@@ -47,9 +47,7 @@ async fn machine_answers_arp_only_for_its_own_addresses() {
     if can_list() {
         lab.stop(0);
         // Without the daemon's rule, the machine answers.
-        lab.nodes[0]
-            .namespace
-            .run("nft", "delete table arp swarm-arp");
+        lab.nodes[0].namespace.run("nft", "delete table arp swarm-arp");
         assert!(learns(&other, "10.0.9.1".parse().unwrap()));
     }
 }
@@ -103,9 +101,7 @@ async fn running_container_gets_new_ingress_address() {
         for node in &lab.nodes {
             let address = node.data_path[0];
             let seen = eventually("a response", || {
-                client
-                    .calls(lab.container(container), 80, address, 8080)
-                    .ok()
+                client.calls(lab.container(container), 80, address, 8080).ok()
             });
             assert_eq!(seen, own);
         }

@@ -24,17 +24,11 @@ fn read_dir(path: &Path) -> Vec<String> {
         true => read_dir(&path),
         false => vec![std::fs::read_to_string(path).unwrap()],
     };
-    entries
-        .flat_map(|entry| read(entry.unwrap().path()))
-        .collect()
+    entries.flat_map(|entry| read(entry.unwrap().path())).collect()
 }
 
 fn code(text: &str) -> Vec<String> {
-    text.split('`')
-        .skip(1)
-        .step_by(2)
-        .map(str::to_owned)
-        .collect()
+    text.split('`').skip(1).step_by(2).map(str::to_owned).collect()
 }
 
 /// Chains of our tables that filter packets.
@@ -91,15 +85,9 @@ async fn documented_firewall_rules_exist() {
     let section = section.split("\n## ").next().unwrap();
     let tests = TESTS.map(|dir| read_dir(&root.join(dir)).concat()).concat();
     let mut documented = BTreeSet::new();
-    for row in section
-        .lines()
-        .filter(|line| line.starts_with("| "))
-        .skip(1)
-    {
+    for row in section.lines().filter(|line| line.starts_with("| ")).skip(1) {
         let cells: Vec<&str> = row.split('|').collect();
-        let [_, _, chains, named, _] = cells[..] else {
-            panic!("a row with other columns: {row}")
-        };
+        let [_, _, chains, named, _] = cells[..] else { panic!("a row with other columns: {row}") };
         let [table, chains @ ..] = &code(chains)[..] else {
             panic!("a rule without a table: {row}")
         };
@@ -115,9 +103,8 @@ async fn documented_firewall_rules_exist() {
         for paragraph in text.split("\n\n") {
             let promises = paragraph.contains("rule") && paragraph.contains("drops");
             let names = code(paragraph);
-            let names_chain = actual
-                .iter()
-                .any(|(table, chain)| names.contains(table) && names.contains(chain));
+            let names_chain =
+                actual.iter().any(|(table, chain)| names.contains(table) && names.contains(chain));
             assert!(!promises || names_chain, "names no chain: {paragraph}");
         }
     }
@@ -168,7 +155,5 @@ async fn containers_do_not_reach_loopback_addresses_of_the_node() {
     lab.stop(0);
     let (node, container) = (&lab.nodes[0].namespace, lab.container(one));
     node.run("nft", "delete table ip swarm-mesh");
-    eventually("packet without the rule", || {
-        delivers(container, node, to).then_some(())
-    });
+    eventually("packet without the rule", || delivers(container, node, to).then_some(()));
 }

@@ -27,9 +27,7 @@ impl TunnelProcesses {
     /// Restarts the process, as after a kill.
     fn replace(&mut self, lab: &Lab, node: usize) {
         self.0[node] = None;
-        let tunnel = lab.nodes[node]
-            .namespace
-            .inside(|| Tunnel::start(tunnel::PORT).unwrap());
+        let tunnel = lab.nodes[node].namespace.inside(|| Tunnel::start(tunnel::PORT).unwrap());
         self.0[node] = Some(tunnel);
     }
 
@@ -68,9 +66,7 @@ fn endpoints(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
 fn reach_again(lab: &Lab, one: usize, two: usize, addresses: [&str; 2]) {
     for (from, to, address) in [(one, two, addresses[1]), (two, one, addresses[0])] {
         eventually("connection between containers", || {
-            lab.container(from)
-                .reaches(lab.container(to), ip(address))
-                .ok()
+            lab.container(from).reaches(lab.container(to), ip(address)).ok()
         });
     }
 }
@@ -108,11 +104,7 @@ async fn encrypted_networks_use_both_address_families() {
         endpoints(&lab, one, two, ["fd00:1::5", "fd00:1::6"]);
         endpoints(&lab, one, three, ["10.0.1.5", "10.0.2.7"]);
         let inside = lab.container(one);
-        assert!(
-            shows(inside, "-o link show eth0", mtu),
-            "{}",
-            inside.ip("link")
-        );
+        assert!(shows(inside, "-o link show eth0", mtu), "{}", inside.ip("link"));
         let links = lab.nodes[0].namespace.ip("-o link show type vxlan");
         assert_eq!(links, "", "no plaintext tunnel");
     }
@@ -130,11 +122,8 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     let (near, _) = lab.run(0, &[(web, "10.0.1.7/24")]).await;
     let addresses = ["10.0.1.5", "10.0.1.6"];
     let mut processes = TunnelProcesses(vec![None, None]);
-    let closed = |lab: &Lab| {
-        lab.container(one)
-            .reaches(lab.container(two), ip("10.0.1.6"))
-            .is_err()
-    };
+    let closed =
+        |lab: &Lab| lab.container(one).reaches(lab.container(two), ip("10.0.1.6")).is_err();
     assert!(closed(&lab), "no tunnel process is running");
     endpoints(&lab, one, near, ["10.0.1.5", "10.0.1.7"]);
     for node in 0..2 {
@@ -152,26 +141,15 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     endpoints(&lab, one, two, addresses);
     let device = "sw-t4106";
     let node = &lab.nodes[0].namespace;
-    assert!(shows(
-        node,
-        &format!("-o link show {device}"),
-        "master sw-o"
-    ));
+    assert!(shows(node, &format!("-o link show {device}"), "master sw-o"));
 
     // The tunnel process is replaced: its device is created again and attached to the bridge.
     processes.0[0] = None;
     let mut differences = Vec::new();
-    while differences.is_empty()
-        || differences
-            .iter()
-            .any(|what: &String| !what.contains(device))
-    {
+    while differences.is_empty() || differences.iter().any(|what: &String| !what.contains(device)) {
         differences = lab.network(0).verify().await.unwrap().unrepaired;
     }
-    assert_eq!(
-        differences,
-        [format!("encrypted network has no tunnel device: {device}")]
-    );
+    assert_eq!(differences, [format!("encrypted network has no tunnel device: {device}")]);
     assert!(closed(&lab));
     processes.replace(&lab, 0);
     processes.connect_tunnels(&lab).await;
@@ -180,12 +158,7 @@ async fn encrypted_network_is_blocked_without_tunnel() {
     // Another program removes the device from its bridge, and the rule that blocks plaintext.
     let node = &lab.nodes[0].namespace;
     node.ip(&format!("link set {device} nomaster"));
-    let unseal = || {
-        nft::plaintext_guard::PlaintextGuard::open_here()
-            .unwrap()
-            .clear()
-            .unwrap()
-    };
+    let unseal = || nft::plaintext_guard::PlaintextGuard::open_here().unwrap().clear().unwrap();
     assert!(node.inside(unseal).changes > 0);
     lab.settle(0).await;
     assert!(is_sealed(&lab, 4106) && !is_sealed(&lab, 4107));
@@ -215,11 +188,7 @@ async fn node_without_containers_has_no_encrypted_network() {
     assert!(node.ip("-o link").contains("sw-t") && is_sealed(&lab, 4106));
     lab.network(0).release(lab.containers[one].0).await.unwrap();
     processes.connect_tunnels(&lab).await;
-    assert!(
-        !node.ip("-o link").contains("sw-"),
-        "{}",
-        node.ip("-o link")
-    );
+    assert!(!node.ip("-o link").contains("sw-"), "{}", node.ip("-o link"));
     assert!(is_sealed(&lab, 4106));
     lab.networks.clear();
     lab.update_nodes();

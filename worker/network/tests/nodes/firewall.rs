@@ -75,9 +75,7 @@ pub(crate) fn delivers(from: &Namespace, server: &Namespace, to: SocketAddr) -> 
 
 /// A VXLAN packet that carries a datagram to port [`PORT`] of a container.
 fn vxlan(vni: u32, container: &str, payload: u16) -> Vec<u8> {
-    let IpAddr::V4(to) = ip(container) else {
-        panic!("{container} is not an IPv4 address")
-    };
+    let IpAddr::V4(to) = ip(container) else { panic!("{container} is not an IPv4 address") };
     // Long enough to be sent as fragments.
     let payload = payload.to_be_bytes().repeat(650);
     let length = u16::try_from(payload.len()).unwrap();
@@ -88,9 +86,7 @@ fn vxlan(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     header[12..16].copy_from_slice(&from.octets());
     header[2..4].copy_from_slice(&(length + 28).to_be_bytes());
     header[16..].copy_from_slice(&to.octets());
-    let words = header
-        .chunks(2)
-        .map(|two| u32::from(two[0]) << 8 | u32::from(two[1]));
+    let words = header.chunks(2).map(|two| u32::from(two[0]) << 8 | u32::from(two[1]));
     let sum: u32 = words.sum();
     let sum = !u16::try_from((sum & 0xffff) + (sum >> 16)).unwrap();
     header[10..12].copy_from_slice(&sum.to_be_bytes());
@@ -113,14 +109,10 @@ pub(crate) fn second_wire(node: &Namespace, number: u8) -> Namespace {
     let machine = Namespace::new();
     let link = format!("wire{number}");
     let path = machine.path();
-    node.ip(&format!(
-        "link add {link} type veth peer name eth0 netns {path}"
-    ));
+    node.ip(&format!("link add {link} type veth peer name eth0 netns {path}"));
     for (end, link, host) in [(node, link.as_str(), 1), (&machine, "eth0", 2)] {
         end.ip(&format!("address add 10.98.{number}.{host}/24 dev {link}"));
-        end.ip(&format!(
-            "address add fd98:{number}::{host}/64 dev {link} nodad"
-        ));
+        end.ip(&format!("address add fd98:{number}::{host}/64 dev {link} nodad"));
         end.ip(&format!("link set {link} up"));
     }
     machine.ip(&format!("route add default via 10.98.{number}.1"));
@@ -202,9 +194,7 @@ async fn vxlan_packets_are_accepted_from_nodes_on_the_network_only() {
         send_to_bridge(raw, to.ip(), node_mac(1));
         assert!(!injects(raw, any(to), to), "a container without gateway");
         eventually("packet from a member", member_injects);
-        lab.container(member)
-            .reaches(lab.container(target), ip("10.0.1.5"))
-            .unwrap();
+        lab.container(member).reaches(lab.container(target), ip("10.0.1.5")).unwrap();
     }
 }
 
@@ -231,9 +221,7 @@ async fn containers_do_not_reach_the_node_through_overlays() {
     let container = lab.container(plain);
     for address in &lab.nodes[0].data_path {
         let to = |port| SocketAddr::new(*address, port);
-        eventually("packet to the gateway", || {
-            delivers(container, node, to(PORT)).then_some(())
-        });
+        eventually("packet to the gateway", || delivers(container, node, to(PORT)).then_some(()));
         for port in [7946, 51820, 5353, 5355] {
             assert!(!delivers(container, node, to(port)), "{}", to(port));
         }
@@ -259,11 +247,7 @@ async fn containers_do_not_reach_the_node_through_overlays() {
             if one == bridged && address.is_ipv6() {
                 continue;
             }
-            let outside = ip(if address.is_ipv4() {
-                "10.98.1.2"
-            } else {
-                "fd98:1::2"
-            });
+            let outside = ip(if address.is_ipv4() { "10.98.1.2" } else { "fd98:1::2" });
             for (address, server) in [(*address, node), (outside, &behind)] {
                 send_to_bridge(container, address, node_mac(1));
                 let to = SocketAddr::new(address, PORT);
@@ -297,12 +281,8 @@ fn advertise_router(container: &Namespace, interface: &str) {
         sockopt::set_ipv6_multicast_hops(&socket, 255).unwrap();
         let advertisement = [134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0];
         let all = std::net::SocketAddrV6::new("ff02::1".parse().unwrap(), 0, 0, index);
-        let sent = rustix::net::sendto(
-            &socket,
-            &advertisement,
-            rustix::net::SendFlags::empty(),
-            &all,
-        );
+        let sent =
+            rustix::net::sendto(&socket, &advertisement, rustix::net::SendFlags::empty(), &all);
         sent.unwrap();
     });
 }
@@ -361,9 +341,7 @@ async fn nodes_send_no_multicast_queries_to_containers() {
     let links = node.ip("-o link show type bridge");
     let bridge = links.split(": ").nth(1).unwrap();
     node.ip(&format!("route add 224.0.0.0/4 dev {bridge}"));
-    let IpAddr::V4(own) = sandbox.own_addresses()[0] else {
-        panic!("IPv4 comes first")
-    };
+    let IpAddr::V4(own) = sandbox.own_addresses()[0] else { panic!("IPv4 comes first") };
     let (inner, outer) = (index_of(container, "eth0"), index_of(node, bridge));
     for (group, is_queried) in [
         ("224.0.0.250", true),
@@ -420,12 +398,9 @@ async fn nodes_do_not_route_for_others() {
     // The administrator enables it for two interfaces, then for all.
     for interface in ["wire1", "wire2"] {
         assert!(!reaches(&addresses[0]), "before {interface}");
-        node.set(&format!("net/ipv4/conf/{interface}/forwarding"), "1")
-            .unwrap();
+        node.set(&format!("net/ipv4/conf/{interface}/forwarding"), "1").unwrap();
     }
-    eventually("forwarding for others", || {
-        reaches(&addresses[0]).then_some(())
-    });
+    eventually("forwarding for others", || reaches(&addresses[0]).then_some(()));
     assert!(!reaches(&addresses[1]));
     node.set("net/ipv4/ip_forward", "1").unwrap();
     node.set("net/ipv6/conf/all/forwarding", "1").unwrap();

@@ -1,8 +1,5 @@
 //! Raw Ethernet frames: written byte by byte, sent and received in a container.
-#![allow(
-    unsafe_code,
-    reason = "rustix has no type for the address of a packet socket"
-)]
+#![allow(unsafe_code, reason = "rustix has no type for the address of a packet socket")]
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU32;
@@ -117,10 +114,7 @@ pub(crate) fn fragment(from: Ipv4Addr, to: Ipv4Addr, offset: u8, content: &[u8])
 }
 
 pub(crate) fn udp(from: u16, to: u16) -> Vec<u8> {
-    [from, to, 16, 0, 0, 0, 0, 0]
-        .into_iter()
-        .flat_map(u16::to_be_bytes)
-        .collect()
+    [from, to, 16, 0, 0, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect()
 }
 
 /// A neighbor discovery message (RFC 4861) about an address, with these options.

@@ -13,13 +13,7 @@ use crate::lab::{Lab, Namespace, eventually};
 /// Replaces the rules for forwarded packets with ones like Docker's.
 fn load_firewall(node: &Namespace) {
     for program in ["iptables", "ip6tables"] {
-        for command in [
-            "-P FORWARD DROP",
-            "-F",
-            "-X",
-            "-N USER",
-            "-I FORWARD -j USER",
-        ] {
+        for command in ["-P FORWARD DROP", "-F", "-X", "-N USER", "-I FORWARD -j USER"] {
             node.run(program, &format!("-w {command}"));
         }
     }
@@ -67,11 +61,7 @@ async fn containers_work_beside_a_firewall_and_after_its_reload() {
     assert_eq!(node.run("iptables", "-w -S INPUT").lines().count(), 1);
     // A rule of the administrator still applies.
     node.run("iptables", "-w -A USER -p udp --dport 9000 -j DROP");
-    assert!(!delivers(
-        lab.container(0),
-        &outside,
-        (address, 9000).into()
-    ));
+    assert!(!delivers(lab.container(0), &outside, (address, 9000).into()));
 }
 
 #[tokio::test]
@@ -96,9 +86,7 @@ async fn firewall_is_left_alone_without_integration() {
     node.run("nft", own);
     let is_reported = || {
         let findings = node.inside(forwarding_findings);
-        findings
-            .iter()
-            .any(|it| it.problem.contains("inet own out"))
+        findings.iter().any(|it| it.problem.contains("inet own out"))
     };
     assert!(is_reported());
     node.run("nft", "add rule inet own out iifname \"sw-*\" accept");
@@ -130,15 +118,11 @@ async fn ipv6_passes_the_reverse_path_filter_of_firewalld() {
     }
     settle(&lab).await;
     let address = "fd00:1::6".parse().unwrap();
-    lab.container(one)
-        .reaches(lab.container(two), address)
-        .unwrap();
+    lab.container(one).reaches(lab.container(two), address).unwrap();
     let client = Addresses::NODES.address_v6(100).into();
     assert!(call_nodes(&lab, &outside).contains(&client));
 
-    lab.nodes[0]
-        .namespace
-        .run("nft", "delete table inet firewalld");
+    lab.nodes[0].namespace.run("nft", "delete table inet firewalld");
     settle(&lab).await;
     let node = &lab.nodes[0].namespace;
     assert!(!node.ip("-6 rule").contains("fwmark"));

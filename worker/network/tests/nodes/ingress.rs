@@ -44,10 +44,7 @@ pub(crate) async fn swarm() -> (Lab, Vec<Sandbox>) {
     }
     lab.publish(&[], 8080, 80);
     let ports = &mut lab.services[0].ports;
-    ports.push(PublishedPort {
-        protocol: Protocol::Udp,
-        ..ports[0].clone()
-    });
+    ports.push(PublishedPort { protocol: Protocol::Udp, ..ports[0].clone() });
     settle(&lab).await;
     (lab, sandboxes)
 }
@@ -81,9 +78,7 @@ fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<St
     let mut closed = BTreeSet::new();
     for (client, node) in [(1, 0), (2, 1)] {
         let port = sandboxes[client].interfaces[0].port().unwrap();
-        let link = lab.nodes[node]
-            .namespace
-            .ip(&format!("-br link show {port}"));
+        let link = lab.nodes[node].namespace.ip(&format!("-br link show {port}"));
         let port_mac = link.split_ascii_whitespace().nth(2).unwrap().to_owned();
         let hops = [
             ("the task", text(sandboxes[0].interfaces[0].mac)),
@@ -185,10 +180,7 @@ async fn published_ports_work_with_and_without_egress_hook() {
     }
     let (mut lab, _) = swarm().await;
     let outside = Namespace::new();
-    let own = [
-        lab.connect(&outside, 100),
-        Addresses::NODES.address_v6(100).into(),
-    ];
+    let own = [lab.connect(&outside, 100), Addresses::NODES.address_v6(100).into()];
     for uses_egress_hook in [true, false] {
         lab.stop(0);
         lab.nodes[0].uses_egress_hook = uses_egress_hook;

@@ -200,11 +200,7 @@ impl Lab {
         options.firewall = node.firewall;
         options.pass_period = pass_period;
         options.pass_delay = Duration::from_millis(50);
-        node.network = Some(
-            node.namespace
-                .inside(|| NetworkHandle::open(options))
-                .unwrap(),
-        );
+        node.network = Some(node.namespace.inside(|| NetworkHandle::open(options)).unwrap());
     }
 
     /// Stops it immediately, like `kill -9`.
@@ -229,11 +225,7 @@ impl Lab {
             for range in ranges.split_ascii_whitespace() {
                 let subnet: ipnet::IpNet = range.parse().unwrap();
                 let gateway = subnet.hosts().next().unwrap();
-                all.push(Subnet {
-                    subnet,
-                    gateway,
-                    vni: 4096 + number * 10 + at as u32,
-                });
+                all.push(Subnet { subnet, gateway, vni: 4096 + number * 10 + at as u32 });
             }
         }
         self.add_network(NetworkDriver::Overlay, all, change)
@@ -247,19 +239,11 @@ impl Lab {
     ) -> NetworkId {
         let number = self.networks.len() as u128 + 1;
         let id = NetworkId::from_number(number);
-        let mut spec = NetworkSpec {
-            name: format!("net{number}"),
-            driver,
-            ..NetworkSpec::default()
-        };
+        let mut spec =
+            NetworkSpec { name: format!("net{number}"), driver, ..NetworkSpec::default() };
         spec.ipv6 = subnets.iter().any(|subnet| subnet.gateway.is_ipv6());
         change(&mut spec);
-        let network = NetworkObject {
-            id,
-            meta: Meta::default(),
-            spec,
-            subnets,
-        };
+        let network = NetworkObject { id, meta: Meta::default(), spec, subnets };
         self.networks.push(Arc::new(network));
         id
     }
@@ -321,26 +305,14 @@ impl Lab {
                 proxy: None,
                 gossip_keys: vec![],
             }),
-            networks: self
-                .networks
-                .iter()
-                .map(|one| (one.id, Arc::clone(one)))
-                .collect(),
-            tasks: self
-                .tasks
-                .iter()
-                .map(|one| (one.task, Arc::new(one.clone())))
-                .collect(),
+            networks: self.networks.iter().map(|one| (one.id, Arc::clone(one))).collect(),
+            tasks: self.tasks.iter().map(|one| (one.task, Arc::new(one.clone()))).collect(),
             services: self
                 .services
                 .iter()
                 .map(|one| (one.service, Arc::new(one.clone())))
                 .collect(),
-            peers: self
-                .nodes
-                .iter()
-                .map(|node| (node.id, Arc::new(peer(node))))
-                .collect(),
+            peers: self.nodes.iter().map(|node| (node.id, Arc::new(peer(node)))).collect(),
         };
         NetworkInputs::new(node.id, node.data_path.clone(), Arc::new(endpoints))
     }
@@ -378,15 +350,8 @@ impl Lab {
         });
         self.update_nodes();
         let container = Namespace::new();
-        let sandbox = self
-            .network(node)
-            .reserve(task, request(attachments, vec![]))
-            .await
-            .unwrap();
-        self.network(node)
-            .attach(task, container.pid())
-            .await
-            .unwrap();
+        let sandbox = self.network(node).reserve(task, request(attachments, vec![])).await.unwrap();
+        self.network(node).attach(task, container.pid()).await.unwrap();
         self.containers.push((task, container));
         (self.containers.len() - 1, sandbox)
     }
@@ -403,10 +368,7 @@ impl Lab {
             if differences.is_empty() {
                 return;
             }
-            assert!(
-                start.elapsed() < TIMEOUT,
-                "still different: {differences:?}"
-            );
+            assert!(start.elapsed() < TIMEOUT, "still different: {differences:?}");
         }
     }
 }

@@ -37,22 +37,14 @@ async fn bridge_connects_containers_and_node() {
     // .1 is the gateway, .2 is reserved.
     assert_eq!(first.own_addresses(), [ip("10.5.0.3")]);
     assert_eq!(second.own_addresses(), [ip("10.5.0.4")]);
-    let [ipv4, ipv6] = third.own_addresses()[..] else {
-        panic!("{third:?}")
-    };
+    let [ipv4, ipv6] = third.own_addresses()[..] else { panic!("{third:?}") };
     assert!(ipv4.to_string().starts_with("172.") && ipv6.to_string().starts_with("fd"));
-    lab.container(one)
-        .reaches(lab.container(two), ip("10.5.0.4"))
-        .unwrap();
+    lab.container(one).reaches(lab.container(two), ip("10.5.0.4")).unwrap();
     let node = &lab.nodes[0].namespace;
     node.reaches(lab.container(three), ipv4).unwrap();
     node.reaches(lab.container(three), ipv6).unwrap();
     lab.container(one).reaches(node, ip("10.5.0.1")).unwrap();
-    assert!(
-        lab.container(one)
-            .ip("route show default")
-            .contains("via 10.5.0.1")
-    );
+    assert!(lab.container(one).ip("route show default").contains("via 10.5.0.1"));
 }
 
 /// The loopback interface has a larger MTU than bridges accept.
@@ -104,17 +96,10 @@ async fn macvlan_is_connected_to_the_physical_network() {
     let (two, second) = lab.run(0, &[(wire, "")]).await;
     assert_eq!(first.own_addresses(), [ip("10.5.0.16")]);
     assert_eq!(second.own_addresses(), [ip("10.5.0.17")]);
-    lab.container(one)
-        .reaches(lab.container(two), ip("10.5.0.17"))
-        .unwrap();
+    lab.container(one).reaches(lab.container(two), ip("10.5.0.17")).unwrap();
     // Another host on the same physical network.
-    lab.nodes[1]
-        .namespace
-        .ip("address add 10.5.0.9/24 dev eth0");
-    lab.nodes[1]
-        .namespace
-        .reaches(lab.container(one), ip("10.5.0.16"))
-        .unwrap();
+    lab.nodes[1].namespace.ip("address add 10.5.0.9/24 dev eth0");
+    lab.nodes[1].namespace.reaches(lab.container(one), ip("10.5.0.16")).unwrap();
 }
 
 #[tokio::test]
@@ -136,9 +121,7 @@ async fn configuration_network_provides_device_and_addresses() {
     let (two, second) = lab.run(0, &[(wire, "")]).await;
     assert_eq!(first.own_addresses(), [ip("10.5.0.32")]);
     assert_eq!(second.own_addresses(), [ip("10.5.0.33")]);
-    lab.container(one)
-        .reaches(lab.container(two), ip("10.5.0.33"))
-        .unwrap();
+    lab.container(one).reaches(lab.container(two), ip("10.5.0.33")).unwrap();
 }
 
 #[tokio::test]
@@ -149,15 +132,10 @@ async fn configuration_errors_are_reported() {
     let mut lab = Lab::new(1, "4");
     let options = |parent: &'static str, mode: &'static str| {
         move |spec: &mut types::network::NetworkSpec| {
-            let subnet = if parent.is_empty() {
-                "10.5.0.0/30"
-            } else {
-                "10.5.0.0/24"
-            };
+            let subnet = if parent.is_empty() { "10.5.0.0/30" } else { "10.5.0.0/24" };
             spec.pools = vec![pool(subnet, None)];
             spec.options.insert("parent".to_owned(), parent.to_owned());
-            spec.options
-                .insert("macvlan_mode".to_owned(), mode.to_owned());
+            spec.options.insert("macvlan_mode".to_owned(), mode.to_owned());
         }
     };
     let absent = lab.add_network(NetworkDriver::Macvlan, vec![], options("eth7", ""));
@@ -169,14 +147,9 @@ async fn configuration_errors_are_reported() {
     let network = lab.network(0).clone();
     let attempt = async |number: u128, id| {
         let task = types::TaskId::from_number(number);
-        let attachment = types::network::NetworkAttachment {
-            network: id,
-            addresses: vec![],
-            aliases: vec![],
-        };
-        network
-            .reserve(task, request(vec![attachment], vec![]))
-            .await?;
+        let attachment =
+            types::network::NetworkAttachment { network: id, addresses: vec![], aliases: vec![] };
+        network.reserve(task, request(vec![attachment], vec![])).await?;
         network.attach(task, container.pid()).await
     };
     for (number, id, text) in [
@@ -185,21 +158,13 @@ async fn configuration_errors_are_reported() {
             absent,
             "network \"net1\" requires interface \"eth7\", which does not exist on this node",
         ),
-        (
-            2,
-            odd,
-            "invalid macvlan_mode \"wild\" of network \"net2\": valid values are bridge",
-        ),
+        (2, odd, "invalid macvlan_mode \"wild\" of network \"net2\": valid values are bridge"),
         (
             3,
             none,
             "network \"net3\" has no parent interface: create it with --opt parent=INTERFACE",
         ),
-        (
-            4,
-            types::NetworkId::from_number(9),
-            "is not known to this node yet",
-        ),
+        (4, types::NetworkId::from_number(9), "is not known to this node yet"),
     ] {
         let error = attempt(number, id).await.unwrap_err().to_string();
         assert!(error.contains(text), "{error}");
@@ -235,16 +200,9 @@ async fn ipv6_clients_reach_a_server_that_listens_on_ipv4() {
     let request = request(vec![attachment], vec![port]);
     lab.network(0).reserve(task, request).await.unwrap();
     lab.network(0).attach(task, container.pid()).await.unwrap();
-    let server = container
-        .inside(|| TcpListener::bind("0.0.0.0:80"))
-        .unwrap();
+    let server = container.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
     let node = &lab.nodes[0];
-    let public = node
-        .data_path
-        .iter()
-        .copied()
-        .find(IpAddr::is_ipv6)
-        .unwrap();
+    let public = node.data_path.iter().copied().find(IpAddr::is_ipv6).unwrap();
     for address in [public, ip("::1")] {
         let connect = || TcpStream::connect(SocketAddr::new(address, 8080)).ok();
         let mut client = eventually("the relay", || node.namespace.inside(connect));

@@ -27,9 +27,7 @@ async fn networks_work_over_the_smallest_mtu_of_ipv6() {
         let processes = TunnelProcesses::start(&lab);
         processes.connect_tunnels(&lab).await;
         for address in ["10.0.1.6", "fd00:1::6"] {
-            let reached = lab
-                .container(one)
-                .reaches(lab.container(two), address.parse().unwrap());
+            let reached = lab.container(one).reaches(lab.container(two), address.parse().unwrap());
             reached.unwrap_or_else(|error| panic!("{address} {underlay} {encrypted}: {error}"));
         }
     }
@@ -51,11 +49,7 @@ async fn published_ports_work_over_the_smallest_mtu_of_ipv6() {
         settle(&lab).await;
         call_nodes(&lab, &outside);
     }
-    assert!(!shows(
-        &lab.nodes[0].namespace,
-        "route show dev sw-in",
-        "mtu"
-    ));
+    assert!(!shows(&lab.nodes[0].namespace, "route show dev sw-in", "mtu"));
 }
 
 #[tokio::test]
@@ -90,9 +84,7 @@ async fn mtu_follows_a_router_between_the_nodes() {
     let (one, _) = lab.run(0, &[(web, "10.0.1.5/24")]).await;
     let (two, _) = lab.run(1, &[(web, "10.0.1.6/24")]).await;
     let await_mtu = |container, mtu: &str| {
-        eventually(mtu, || {
-            shows(lab.container(container), "-o link show eth0", mtu).then_some(())
-        });
+        eventually(mtu, || shows(lab.container(container), "-o link show eth0", mtu).then_some(()));
     };
     // The probes find it before containers send anything.
     await_mtu(one, "mtu 1400");
@@ -108,7 +100,5 @@ async fn mtu_follows_a_router_between_the_nodes() {
     lab.settle(1).await;
     await_mtu(two, "mtu 1350");
     let address = "10.0.1.6".parse().unwrap();
-    lab.container(one)
-        .reaches(lab.container(two), address)
-        .unwrap();
+    lab.container(one).reaches(lab.container(two), address).unwrap();
 }

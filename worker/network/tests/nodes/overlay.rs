@@ -32,20 +32,12 @@ async fn overlay_connects_nodes_over_ipv4() {
         (near, two, "10.0.1.6"),
     ] {
         let seen = lab.container(from).reaches(lab.container(to), ip(address));
-        let own = if ip(address).is_ipv4() {
-            "10.0.1."
-        } else {
-            "fd00:1::"
-        };
+        let own = if ip(address).is_ipv4() { "10.0.1." } else { "fd00:1::" };
         let seen = seen.unwrap_or_else(|error| panic!("{from} to {to} at {address}: {error}"));
         assert!(seen.to_string().starts_with(own), "{seen}");
     }
     let inside = lab.container(one);
-    assert!(
-        shows(inside, "-o link show eth0", "mtu 1450"),
-        "{}",
-        inside.ip("link")
-    );
+    assert!(shows(inside, "-o link show eth0", "mtu 1450"), "{}", inside.ip("link"));
     assert!(shows(inside, "-o link show eth0", "02:42:0a:00:01:05"));
     assert!(shows(inside, "route show default", "dev eth1"));
     // An unused address: no query is sent to other nodes.
@@ -66,9 +58,7 @@ async fn overlay_connects_nodes_over_ipv6() {
         lab.settle(node).await;
     }
     for (from, to, address) in [(one, two, "10.0.1.6"), (two, one, "fd00:1::5")] {
-        lab.container(from)
-            .reaches(lab.container(to), ip(address))
-            .unwrap();
+        lab.container(from).reaches(lab.container(to), ip(address)).unwrap();
     }
     assert!(shows(lab.container(one), "-o link show eth0", "mtu 1430"));
 }
@@ -85,9 +75,7 @@ async fn subnets_are_connected_and_networks_isolated() {
     let (two, _) = lab.run(1, &[(web, "10.0.2.6/24")]).await;
     let (near, _) = lab.run(0, &[(web, "10.0.2.7/24")]).await;
     let (apart, _) = lab.run(1, &[(other, "10.0.3.5/24")]).await;
-    let (both, _) = lab
-        .run(0, &[(web, "10.0.1.9/24"), (other, "10.0.3.9/24")])
-        .await;
+    let (both, _) = lab.run(0, &[(web, "10.0.1.9/24"), (other, "10.0.3.9/24")]).await;
     for node in 0..2 {
         lab.settle(node).await;
     }
@@ -131,9 +119,7 @@ async fn services_are_reachable_by_vip_and_published_port() {
     }
     let port = 80;
     // By virtual IP, from another container on the network.
-    let seen = lab
-        .container(client)
-        .calls(lab.container(server), port, ip("10.0.1.2"), port);
+    let seen = lab.container(client).calls(lab.container(server), port, ip("10.0.1.2"), port);
     assert_eq!(seen.unwrap(), ip("10.0.1.6"));
     // From outside, through each node; the third one has no task.
     let outside = crate::lab::Namespace::new();
@@ -141,10 +127,7 @@ async fn services_are_reachable_by_vip_and_published_port() {
     for node in 0..3 {
         let at = lab.nodes[node].data_path[0];
         let seen = outside.calls(lab.container(server), port, at, 8080);
-        assert_eq!(
-            seen.unwrap_or_else(|error| panic!("node {node}: {error}")),
-            own
-        );
+        assert_eq!(seen.unwrap_or_else(|error| panic!("node {node}: {error}")), own);
     }
     // Outbound connections have the node's address.
     let seen = lab.container(client).reaches(&outside, own).unwrap();
@@ -153,8 +136,6 @@ async fn services_are_reachable_by_vip_and_published_port() {
     lab.tasks[0].serving = false;
     lab.update_nodes();
     lab.settle(0).await;
-    let seen = lab
-        .container(client)
-        .calls(lab.container(server), port, ip("10.0.1.2"), port);
+    let seen = lab.container(client).calls(lab.container(server), port, ip("10.0.1.2"), port);
     assert!(seen.is_err(), "{seen:?}");
 }

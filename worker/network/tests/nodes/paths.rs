@@ -33,16 +33,8 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
     let paths = [
         ("another machine", &machine, open),
         ("another bridge", lab.container(isolated), open),
-        (
-            "outside of an internal network",
-            lab.container(open),
-            internal,
-        ),
-        (
-            "a neighbor without enable_icc",
-            lab.container(neighbor),
-            isolated,
-        ),
+        ("outside of an internal network", lab.container(open), internal),
+        ("a neighbor without enable_icc", lab.container(neighbor), isolated),
     ];
     std::thread::scope(|scope| {
         for ((name, client, server), port) in paths.into_iter().zip(9000..) {
@@ -51,9 +43,7 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
                 assert_eq!(addresses.len(), 2);
                 for address in addresses {
                     let to = SocketAddr::new(address, port);
-                    eventually("a packet of the node", || {
-                        delivers(node, server, to).then_some(())
-                    });
+                    eventually("a packet of the node", || delivers(node, server, to).then_some(()));
                     assert!(!delivers(client, server, to), "from {name} to {to}");
                 }
             });
@@ -76,10 +66,7 @@ async fn named_bridge_is_protected_and_removed_like_others() {
     lab.settle(0).await;
     let (node, container) = (&lab.nodes[0].namespace, lab.container(container));
     let (address, gateway) = (sandbox.own_addresses()[0], sandbox.node_address().unwrap());
-    assert!(
-        node.ip("address show br-own")
-            .contains(&gateway.to_string())
-    );
+    assert!(node.ip("address show br-own").contains(&gateway.to_string()));
     container.reaches(node, gateway).unwrap();
     let gossip = SocketAddr::new(gateway, GOSSIP_PORT);
     assert!(!delivers(container, node, gossip));

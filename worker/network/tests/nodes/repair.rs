@@ -71,15 +71,9 @@ fn kernel_entries(node: &Namespace) -> BTreeSet<String> {
 
 fn damage(node: &Namespace, random: &mut Random) -> String {
     let fdb = node.run("bridge", "fdb show");
-    let entries: Vec<&str> = fdb
-        .lines()
-        .filter(|line| line.starts_with("02:42"))
-        .collect();
+    let entries: Vec<&str> = fdb.lines().filter(|line| line.starts_with("02:42")).collect();
     let neighbors = node.ip("neighbour show nud permanent");
-    let neighbors: Vec<&str> = neighbors
-        .lines()
-        .filter(|line| line.contains("sw-"))
-        .collect();
+    let neighbors: Vec<&str> = neighbors.lines().filter(|line| line.contains("sw-")).collect();
     let links = node.ip("-o link show");
     let links: Vec<String> = links
         .lines()
@@ -92,11 +86,7 @@ fn damage(node: &Namespace, random: &mut Random) -> String {
         0 if !entries.is_empty() => {
             let entry = entries[random.below(entries.len())];
             let words: Vec<&str> = entry.split_ascii_whitespace().collect();
-            let table = if entry.contains("dst") {
-                "self"
-            } else {
-                "master"
-            };
+            let table = if entry.contains("dst") { "self" } else { "master" };
             format!("bridge fdb del {} dev {} {table}", words[0], words[2])
         }
         1 if !neighbors.is_empty() => {
@@ -131,10 +121,7 @@ async fn random_damage_is_repaired() {
         lab.settle(node).await;
     }
     let healthy = kernel_entries(&lab.nodes[0].namespace);
-    assert!(
-        healthy.iter().any(|line| line.contains("10.0.1.6")),
-        "{healthy:#?}"
-    );
+    assert!(healthy.iter().any(|line| line.contains("10.0.1.6")), "{healthy:#?}");
     let mut random = Random(4);
     for round in 0..short_or_long(8, 25) {
         let what = damage(&lab.nodes[0].namespace, &mut random);
@@ -146,10 +133,7 @@ async fn random_damage_is_repaired() {
                 break;
             }
             let difference: Vec<_> = now.symmetric_difference(&healthy).collect();
-            assert!(
-                start.elapsed() < TIMEOUT,
-                "round {round}, {what}: {difference:#?}"
-            );
+            assert!(start.elapsed() < TIMEOUT, "round {round}, {what}: {difference:#?}");
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }

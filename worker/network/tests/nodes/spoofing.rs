@@ -62,40 +62,15 @@ fn honest(own: Endpoint, to: Endpoint) -> Vec<Named> {
     let solicitation = |options: &[&[u8]]| neighbor(135, to.ipv6, options);
     let advertisement = |options: &[&[u8]]| neighbor(136, own.ipv6, options);
     vec![
-        (
-            "own ARP",
-            frame(ARP, arp_reply(own.mac, own.ipv4, (to.mac, to.ipv4))),
-        ),
-        (
-            "first fragment",
-            frame(IPV4, fragment(own.ipv4, to.ipv4, 0, &udp(999, 999))),
-        ),
-        (
-            "last fragment",
-            frame(IPV4, fragment(own.ipv4, to.ipv4, 2, &[7; 8])),
-        ),
+        ("own ARP", frame(ARP, arp_reply(own.mac, own.ipv4, (to.mac, to.ipv4)))),
+        ("first fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 0, &udp(999, 999)))),
+        ("last fragment", frame(IPV4, fragment(own.ipv4, to.ipv4, 2, &[7; 8]))),
         ("echo", v6(own.ipv6, ICMPV6, &echo)),
         ("link-local echo", v6(own.local(), ICMPV6, &echo)),
-        (
-            "own solicitation",
-            v6(
-                own.local(),
-                ICMPV6,
-                &solicitation(&[&mac_option(1, own.mac)]),
-            ),
-        ),
-        (
-            "bare solicitation",
-            v6(own.ipv6, ICMPV6, &solicitation(&[])),
-        ),
-        (
-            "own advertisement",
-            v6(own.ipv6, ICMPV6, &advertisement(&[&mac_option(2, own.mac)])),
-        ),
-        (
-            "bare advertisement",
-            v6(own.ipv6, ICMPV6, &advertisement(&[])),
-        ),
+        ("own solicitation", v6(own.local(), ICMPV6, &solicitation(&[&mac_option(1, own.mac)]))),
+        ("bare solicitation", v6(own.ipv6, ICMPV6, &solicitation(&[]))),
+        ("own advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[&mac_option(2, own.mac)]))),
+        ("bare advertisement", v6(own.ipv6, ICMPV6, &advertisement(&[]))),
         ("own IPv6", v6(own.ipv6, UDP, &udp(999, 999))),
         ("own IPv4", frame(IPV4, datagram)),
     ]
@@ -113,48 +88,21 @@ fn attacks_v4(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
     let honest = datagram(own.ipv4, data());
     let tagged = [&[0, 7][..], &IPV4, &honest].concat();
     vec![
-        (
-            "ARP for other",
-            frame(own.mac, ARP, arp(own.mac, other.ipv4)),
-        ),
-        (
-            "ARP of other",
-            frame(own.mac, ARP, arp(other.mac, other.ipv4)),
-        ),
-        (
-            "ARP to other",
-            frame(own.mac, ARP, arp(other.mac, own.ipv4)),
-        ),
-        (
-            "ARP as other",
-            frame(other.mac, ARP, arp(other.mac, other.ipv4)),
-        ),
+        ("ARP for other", frame(own.mac, ARP, arp(own.mac, other.ipv4))),
+        ("ARP of other", frame(own.mac, ARP, arp(other.mac, other.ipv4))),
+        ("ARP to other", frame(own.mac, ARP, arp(other.mac, own.ipv4))),
+        ("ARP as other", frame(other.mac, ARP, arp(other.mac, other.ipv4))),
         ("gratuitous ARP", frame(own.mac, ARP, gratuitous)),
-        (
-            "IPv4 of other",
-            frame(own.mac, IPV4, datagram(other.ipv4, data())),
-        ),
+        ("IPv4 of other", frame(own.mac, IPV4, datagram(other.ipv4, data()))),
         ("MAC of other", frame(other.mac, IPV4, honest.clone())),
-        (
-            "IPv4 as other",
-            frame(other.mac, IPV4, datagram(other.ipv4, data())),
-        ),
-        (
-            "IPv4 of no container",
-            frame(own.mac, IPV4, datagram(any, udp(68, 67))),
-        ),
-        (
-            "DHCP server",
-            frame(own.mac, IPV4, datagram(own.ipv4, udp(67, 68))),
-        ),
+        ("IPv4 as other", frame(other.mac, IPV4, datagram(other.ipv4, data()))),
+        ("IPv4 of no container", frame(own.mac, IPV4, datagram(any, udp(68, 67)))),
+        ("DHCP server", frame(own.mac, IPV4, datagram(own.ipv4, udp(67, 68)))),
         (
             "first fragment of other",
             frame(own.mac, IPV4, fragment(other.ipv4, to.ipv4, 0, &data())),
         ),
-        (
-            "last fragment of other",
-            frame(own.mac, IPV4, fragment(other.ipv4, to.ipv4, 2, &[7; 8])),
-        ),
+        ("last fragment of other", frame(own.mac, IPV4, fragment(other.ipv4, to.ipv4, 2, &[7; 8]))),
         ("VLAN", frame(own.mac, [0x81, 0x00], tagged.clone())),
         ("service VLAN", frame(own.mac, [0x88, 0xa8], tagged)),
         ("other protocol", frame(own.mac, [0x88, 0xb5], honest)),
@@ -176,44 +124,17 @@ fn attacks_v6(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
     let behind = |kind, header: [u8; 8]| v6(own.ipv6, kind, &[&header[..], &spoofed_arp].concat());
     let solicits = mac_option(1, other.mac);
     vec![
-        (
-            "advertisement for other",
-            icmp(own.ipv6, spoofed_arp.clone()),
-        ),
-        (
-            "advertisement of other",
-            icmp(other.ipv6, spoofed_arp.clone()),
-        ),
-        (
-            "advertisement to other",
-            icmp(own.ipv6, neighbor(136, own.ipv6, &[&theirs])),
-        ),
+        ("advertisement for other", icmp(own.ipv6, spoofed_arp.clone())),
+        ("advertisement of other", icmp(other.ipv6, spoofed_arp.clone())),
+        ("advertisement to other", icmp(own.ipv6, neighbor(136, own.ipv6, &[&theirs]))),
         ("hidden option", icmp(own.ipv6, hidden)),
         ("behind options", behind(60, [ICMPV6, 0, 1, 4, 0, 0, 0, 0])),
-        (
-            "behind hop options",
-            behind(0, [ICMPV6, 0, 1, 4, 0, 0, 0, 0]),
-        ),
+        ("behind hop options", behind(0, [ICMPV6, 0, 1, 4, 0, 0, 0, 0])),
         ("in a fragment", behind(44, [ICMPV6, 0, 0, 1, 0, 0, 0, 7])),
-        (
-            "solicitation of other",
-            icmp(other.ipv6, neighbor(135, to.ipv6, &[])),
-        ),
-        (
-            "solicitation to other",
-            icmp(own.ipv6, neighbor(135, to.ipv6, &[&solicits])),
-        ),
-        (
-            "router",
-            icmp(
-                own.local(),
-                vec![134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0],
-            ),
-        ),
-        (
-            "redirect",
-            icmp(own.local(), neighbor(137, own.ipv6, &[&[0; 16]])),
-        ),
+        ("solicitation of other", icmp(other.ipv6, neighbor(135, to.ipv6, &[]))),
+        ("solicitation to other", icmp(own.ipv6, neighbor(135, to.ipv6, &[&solicits]))),
+        ("router", icmp(own.local(), vec![134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0])),
+        ("redirect", icmp(own.local(), neighbor(137, own.ipv6, &[&[0; 16]]))),
         ("IPv6 of other", v6(other.ipv6, UDP, &udp(999, 999))),
         ("DHCPv6 server", v6(own.local(), UDP, &udp(547, 546))),
     ]
@@ -339,9 +260,7 @@ async fn forged_packets_do_not_leave_the_node() {
     let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
     let (_, sandbox) = lab.run(0, &[(network, "")]).await;
     lab.settle(0).await;
-    let Some(IpAddr::V6(own)) = sandbox.interfaces[0].address(false) else {
-        panic!("{sandbox:?}")
-    };
+    let Some(IpAddr::V6(own)) = sandbox.interfaces[0].address(false) else { panic!("{sandbox:?}") };
     let Some(IpAddr::V6(machine)) = lab.nodes[0].data_path.last().copied() else {
         panic!("an IPv6 wire")
     };

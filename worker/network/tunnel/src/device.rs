@@ -1,8 +1,5 @@
 //! TAP device with segmentation and checksum offload.
-#![allow(
-    unsafe_code,
-    reason = "TAP devices are made by ioctl, which no safe wrapper offers"
-)]
+#![allow(unsafe_code, reason = "TAP devices are made by ioctl, which no safe wrapper offers")]
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -117,10 +114,7 @@ fn open_control(path: &Path) -> io::Result<File> {
 /// Creates the device node with the permissions that the kernel gives it.
 fn create_control(path: &Path) -> io::Result<()> {
     if let Some(directory) = path.parent() {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(directory)?;
+        std::fs::DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
     }
     let mode = Mode::from_raw_mode(0o666);
     let number = rustix::fs::makedev(CONTROL_NUMBER.0, CONTROL_NUMBER.1);

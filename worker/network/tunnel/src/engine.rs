@@ -107,10 +107,7 @@ impl Tunnel {
             ends: AtomicBool::new(false),
             wakes: [wake()?, wake()?, wake()?],
         });
-        let mut tunnel = Self {
-            shared,
-            threads: vec![],
-        };
+        let mut tunnel = Self { shared, threads: vec![] };
         let bodies: [(&str, Body); 3] = [
             ("tunnel-out", transmit::run),
             ("tunnel-in", receive::run),
@@ -135,10 +132,7 @@ impl Tunnel {
         let previous = shared.table.load_full();
         let (next, errors) = previous.next(desired, &mut devices);
         devices.clear();
-        let fresh = next
-            .links
-            .values()
-            .filter(|l| !previous.links.contains_key(&l.slot));
+        let fresh = next.links.values().filter(|l| !previous.links.contains_key(&l.slot));
         let fresh: Vec<_> = fresh.cloned().collect();
         shared.table.store(Arc::new(next));
         for link in fresh {
@@ -176,11 +170,8 @@ impl Tunnel {
     pub fn peers(&self) -> Vec<(u32, bool)> {
         let table = self.shared.table.load();
         let is_ready = |peer: &Peer| peer.links.iter().any(|link| link.is_established());
-        let mut peers: Vec<_> = table
-            .peers
-            .iter()
-            .map(|(index, peer)| (*index, is_ready(peer)))
-            .collect();
+        let mut peers: Vec<_> =
+            table.peers.iter().map(|(index, peer)| (*index, is_ready(peer))).collect();
         peers.sort_unstable();
         peers
     }
@@ -242,10 +233,7 @@ impl Shared {
 /// `fds`.
 fn wait(wake: &OwnedFd, fds: &[&dyn AsFd], timeout: Option<Duration>) -> Vec<bool> {
     let mut polled: Vec<_> = std::iter::once(PollFd::new(wake, PollFlags::IN))
-        .chain(
-            fds.iter()
-                .map(|fd| PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN)),
-        )
+        .chain(fds.iter().map(|fd| PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN)))
         .collect();
     let timeout = timeout.map(|time| rustix::event::Timespec {
         tv_sec: i64::try_from(time.as_secs()).unwrap_or(i64::MAX),
@@ -259,10 +247,7 @@ fn wait(wake: &OwnedFd, fds: &[&dyn AsFd], timeout: Option<Duration>) -> Vec<boo
     if !polled[0].revents().is_empty() {
         let _ = rustix::io::read(wake, &mut [0; 8]);
     }
-    polled[1..]
-        .iter()
-        .map(|fd| !fd.revents().is_empty())
-        .collect()
+    polled[1..].iter().map(|fd| !fd.revents().is_empty()).collect()
 }
 
 fn run_timers(shared: &Shared) {

@@ -90,11 +90,7 @@ impl Tcp {
         let header = ETHERNET_LEN + ip_len;
         let header_len = usize::from(frame.get(header + 12)? >> 4) * 4;
         let data = header + header_len;
-        (header_len >= 20 && data <= frame.len()).then_some(Self {
-            family,
-            header,
-            data,
-        })
+        (header_len >= 20 && data <= frame.len()).then_some(Self { family, header, data })
     }
 
     /// The sum of the pseudo header, with which TCP's checksum starts.
@@ -104,20 +100,14 @@ impl Tcp {
             Family::V6 => &frame[ETHERNET_LEN + 8..ETHERNET_LEN + 40],
         };
         let len = u32::try_from(tcp_len).expect("a frame is shorter than 4 GiB");
-        sum(
-            u32::from(PROTOCOL_TCP) + (len >> 16) + (len & 0xffff),
-            addresses,
-        )
+        sum(u32::from(PROTOCOL_TCP) + (len >> 16) + (len & 0xffff), addresses)
     }
 
     /// Writes the length fields and IPv4's checksum.
     pub(crate) fn set_lengths(self, frame: &mut [u8]) {
         let total = frame.len() - ETHERNET_LEN;
-        let bytes = |len: usize| {
-            u16::try_from(len)
-                .expect("a packet is below 64 KiB")
-                .to_be_bytes()
-        };
+        let bytes =
+            |len: usize| u16::try_from(len).expect("a packet is below 64 KiB").to_be_bytes();
         let ip = &mut frame[ETHERNET_LEN..];
         match self.family {
             Family::V4 => {

@@ -82,9 +82,7 @@ mod tests {
     fn arp_and_ndp_requests_are_answered() {
         let mut request = vec![0xff; 6];
         request.extend([2, 0x42, 10, 0, 0, 1, 8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);
-        request.extend([
-            2, 0x42, 10, 0, 0, 1, 10, 0, 0, 1, 0, 0, 0, 0, 0, 0, 10, 0, 0, 2,
-        ]);
+        request.extend([2, 0x42, 10, 0, 0, 1, 10, 0, 0, 1, 0, 0, 0, 0, 0, 0, 10, 0, 0, 2]);
         let address = requested_address(&request).unwrap();
         assert_eq!(address, IpAddr::from([10, 0, 0, 2]));
         let reply = answer(&request, address, [2, 0x42, 10, 0, 0, 2]);

@@ -67,9 +67,7 @@ pub struct PublicKey(pub [u8; 32]);
 
 impl fmt::Debug for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..4]
-            .iter()
-            .try_for_each(|byte| write!(f, "{byte:02x}"))
+        self.0[..4].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
@@ -85,11 +83,7 @@ impl OwnKey {
     pub(crate) fn new(secret: PrivateKey) -> Self {
         let public = secret.public();
         let limiter = RateLimiter::new(&public.0.into(), HANDSHAKES_PER_SECOND);
-        Self {
-            secret,
-            public,
-            limiter: Arc::new(limiter),
-        }
+        Self { secret, public, limiter: Arc::new(limiter) }
     }
 }
 

@@ -56,10 +56,9 @@ impl Socket {
             set_option(fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 1)?;
         }
         // Above the system's limit if permitted. Smaller buffers only lose bursts.
-        for (option, fallback) in [
-            (libc::SO_RCVBUFFORCE, libc::SO_RCVBUF),
-            (libc::SO_SNDBUFFORCE, libc::SO_SNDBUF),
-        ] {
+        for (option, fallback) in
+            [(libc::SO_RCVBUFFORCE, libc::SO_RCVBUF), (libc::SO_SNDBUFFORCE, libc::SO_SNDBUF)]
+        {
             if set_option(fd, libc::SOL_SOCKET, option, BUFFER_BYTES).is_err() {
                 set_option(fd, libc::SOL_SOCKET, fallback, BUFFER_BYTES)?;
             }
@@ -72,10 +71,7 @@ impl Socket {
         if unsafe { libc::bind(fd, (&raw const raw).cast(), len) } < 0 {
             return Err(io::Error::last_os_error());
         }
-        Ok(Self {
-            udp,
-            segments: AtomicBool::new(true),
-        })
+        Ok(Self { udp, segments: AtomicBool::new(true) })
     }
 
     /// Sends packets of `size` bytes; the last one may be shorter. Failed sends are packet loss.
@@ -104,10 +100,8 @@ impl Socket {
 
     fn send_once(&self, bytes: &[u8], size: Option<usize>, to: SocketAddr) -> io::Result<()> {
         let (mut raw, len) = raw_address(to);
-        let mut vector = libc::iovec {
-            iov_base: bytes.as_ptr().cast_mut().cast(),
-            iov_len: bytes.len(),
-        };
+        let mut vector =
+            libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let mut control: Control = [0; 8];
         // SAFETY: an all-zero message header is a valid one.
         let mut message: libc::msghdr = unsafe { zeroed() };
@@ -142,10 +136,8 @@ impl Socket {
         // SAFETY: all-zero addresses and message headers are valid.
         let (mut from, mut message): (libc::sockaddr_storage, libc::msghdr) =
             unsafe { (zeroed(), zeroed()) };
-        let mut vector = libc::iovec {
-            iov_base: buffer.as_mut_ptr().cast(),
-            iov_len: buffer.len(),
-        };
+        let mut vector =
+            libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
         let mut control: Control = [0; 8];
         message.msg_name = (&raw mut from).cast();
         message.msg_namelen = size_of::<libc::sockaddr_storage>() as _;
@@ -162,9 +154,8 @@ impl Socket {
             let mut header = libc::CMSG_FIRSTHDR(&raw const message);
             while !header.is_null() {
                 if (*header).cmsg_level == libc::SOL_UDP && (*header).cmsg_type == UDP_GRO {
-                    let segment_size = libc::CMSG_DATA(header)
-                        .cast::<libc::c_int>()
-                        .read_unaligned();
+                    let segment_size =
+                        libc::CMSG_DATA(header).cast::<libc::c_int>().read_unaligned();
                     size = usize::try_from(segment_size).unwrap_or(got).max(1);
                 }
                 header = libc::CMSG_NXTHDR(&raw const message, header);

@@ -58,11 +58,7 @@ impl Table {
         desired: &DesiredTunnels,
         devices: &mut Devices,
     ) -> (Self, Vec<Error>) {
-        let mut next = Self {
-            index: desired.index,
-            next_slot: self.next_slot,
-            ..Self::default()
-        };
+        let mut next = Self { index: desired.index, next_slot: self.next_slot, ..Self::default() };
         next.keys = desired.keys.iter().map(|key| self.own_key(key)).collect();
         for peer in &desired.peers {
             let links = next.links_with(peer, self);
@@ -74,10 +70,7 @@ impl Table {
                 Ok(segment) => {
                     next.segments.insert(network.vni, Arc::new(segment));
                 }
-                Err(source) => errors.push(Error::Device {
-                    name: network.device.clone(),
-                    source,
-                }),
+                Err(source) => errors.push(Error::Device { name: network.device.clone(), source }),
             }
         }
         (next, errors)
@@ -91,9 +84,7 @@ impl Table {
     fn own_key(&self, key: &PrivateKey) -> Arc<OwnKey> {
         let public = key.public();
         let known = self.keys.iter().find(|own| own.public == public);
-        known
-            .cloned()
-            .unwrap_or_else(|| Arc::new(OwnKey::new(key.clone())))
+        known.cloned().unwrap_or_else(|| Arc::new(OwnKey::new(key.clone())))
     }
 
     /// The links to a peer for all pairs of keys, the preferred pair first.

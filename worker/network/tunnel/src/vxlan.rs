@@ -99,12 +99,7 @@ mod tests {
         let (a, b) = (crate::tunnel_address(1), crate::tunnel_address(2));
         let mut packet = vec![0; HEADER_LEN + 60];
         write(&mut packet, a, b, 4097, 7);
-        let carried = VxlanPacket {
-            from: a,
-            to: b,
-            vni: 4097,
-            offset: HEADER_LEN,
-        };
+        let carried = VxlanPacket { from: a, to: b, vni: 4097, offset: HEADER_LEN };
         assert_eq!(read(&packet), Some(carried));
         assert_eq!(fold(sum(0, &packet[..20])), 0, "the checksum sums to zero");
     }

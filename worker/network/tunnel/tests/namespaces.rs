@@ -29,17 +29,11 @@ fn transfer(from: &Machine, to: &Machine, address: SocketAddr, len: usize) {
         Ok(stream.write_all(&pattern(len))?)
     });
     let (mut stream, _) = listener.accept().unwrap();
-    stream
-        .set_read_timeout(Some(Duration::from_secs(20)))
-        .unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let mut got = vec![];
     stream.read_to_end(&mut got).unwrap();
     sender.join().unwrap().unwrap();
-    assert!(
-        got == pattern(len),
-        "{} of {len} bytes, or other ones",
-        got.len()
-    );
+    assert!(got == pattern(len), "{} of {len} bytes, or other ones", got.len());
 }
 
 #[test]
@@ -81,9 +75,7 @@ fn no_plaintext_is_sent() {
     send(&machines);
     let received = machines.b.run(|| {
         let socket = UdpSocket::bind((inner(2, false), 9)).unwrap();
-        socket
-            .set_read_timeout(Some(Duration::from_secs(10)))
-            .unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
         socket
     });
     eventually("a datagram", || {
@@ -101,11 +93,7 @@ fn no_plaintext_is_sent() {
     let frames: Vec<_> = frames.iter().filter(|frame| is_outer(frame)).collect();
     let port = tunnel::PORT.to_be_bytes();
     let sealed = frames.iter().filter(|frame| frame.holds(&port)).count();
-    assert!(
-        sealed > 2,
-        "handshake and data were seen: {} frames",
-        frames.len()
-    );
+    assert!(sealed > 2, "handshake and data were seen: {} frames", frames.len());
     for frame in frames {
         assert!(!frame.holds(MARK), "plaintext: {frame:?}");
         assert!(is_resolution(frame) || frame.holds(&port), "{frame:?}");
@@ -123,9 +111,7 @@ fn key_rotation_does_not_interrupt_streams() {
     let sender = machines.a.namespace.spawn(move || {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(20)).unwrap();
         // A write stalls no longer than a handshake takes; lost keys would stall it for 15 s.
-        stream
-            .set_write_timeout(Some(Duration::from_secs(10)))
-            .unwrap();
+        stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
         let block = pattern(64 * 1024);
         let mut sent = 0usize;
         let started = Instant::now();
@@ -149,10 +135,8 @@ fn key_rotation_does_not_interrupt_streams() {
         machines.a.keys.rotate_left(1);
         machines.b.keys.rotate_left(1);
         machines.update();
-        eventually("the new keys to be in use", || {
-            Ok(machines.a.tunnel().is_established(2))
-        })
-        .unwrap();
+        eventually("the new keys to be in use", || Ok(machines.a.tunnel().is_established(2)))
+            .unwrap();
         machines.a.keys.truncate(1);
         machines.b.keys.truncate(1);
         machines.update();
@@ -175,9 +159,6 @@ fn node_cannot_use_addresses_of_other_nodes() {
         socket.send(b"x").unwrap();
     });
     let counters = machines.b.tunnel().counters();
-    eventually("a count", || {
-        Ok(counters.spoofed.load(Ordering::Relaxed) > 0)
-    })
-    .unwrap();
+    eventually("a count", || Ok(counters.spoofed.load(Ordering::Relaxed) > 0)).unwrap();
     assert_eq!(counters.opened.load(Ordering::Relaxed), 0);
 }

@@ -26,8 +26,7 @@ pub enum Unsupported {
 impl Resources {
     /// Whether a limit for the swap is requested.
     pub(super) fn limits_swap(&self) -> bool {
-        self.memory_and_swap_bytes
-            .is_some_and(|both| both != u64::MAX)
+        self.memory_and_swap_bytes.is_some_and(|both| both != u64::MAX)
     }
 }
 
@@ -100,9 +99,7 @@ impl Cgroup {
             // The kernel refuses an empty list for a cgroup with processes.
             if let Some((member, all)) = self.available(file)
                 && wanted.is_empty()
-                && member
-                    .read(file)
-                    .is_ok_and(|own| !["", &all].contains(&own.trim()))
+                && member.read(file).is_ok_and(|own| !["", &all].contains(&own.trim()))
             {
                 member.write(file, all, Step::Cgroup)?;
             }
@@ -148,10 +145,7 @@ fn enable_controllers(hierarchies: &Hierarchies, parent: &str, limits: &Resource
 
 /// The lists of processors and of memory nodes, with their control files.
 pub(super) fn cpusets(resources: &Resources) -> [(&'static str, &str); 2] {
-    [
-        ("cpuset.cpus", &resources.cpuset_cpus),
-        ("cpuset.mems", &resources.cpuset_mems),
-    ]
+    [("cpuset.cpus", &resources.cpuset_cpus), ("cpuset.mems", &resources.cpuset_mems)]
 }
 
 /// Whether a list such as `0-2,4` is valid and within one of the kernel, which joins adjacent ranges.

@@ -21,12 +21,7 @@ static ALLOWED: [DeviceRule; 11] = [
         minor: None,
         access: Cow::Borrowed("m"),
     },
-    DeviceRule {
-        kind: DeviceKind::Block,
-        major: None,
-        minor: None,
-        access: Cow::Borrowed("m"),
-    },
+    DeviceRule { kind: DeviceKind::Block, major: None, minor: None, access: Cow::Borrowed("m") },
     character(1, Some(3)), // null
     character(1, Some(5)), // zero
     character(1, Some(7)), // full
@@ -154,10 +149,7 @@ mod tests {
     fn device_program_matches_device_list() {
         let (block, character) = (1, 2);
         let (make, read, write) = (1, 2, 4);
-        let tun = DeviceRule {
-            access: Cow::Borrowed("r"),
-            ..super::character(10, Some(200))
-        };
+        let tun = DeviceRule { access: Cow::Borrowed("r"), ..super::character(10, Some(200)) };
         let program = program(&[tun]);
         for (kind, access, major, minor, allowed) in [
             (character, read | write, 1, 3, 1),
@@ -176,10 +168,7 @@ mod tests {
             (character, write, 10, 200, 0),
         ] {
             let response = run(&program, kind, access, major, minor);
-            assert_eq!(
-                response, allowed,
-                "kind {kind} access {access} {major}:{minor}"
-            );
+            assert_eq!(response, allowed, "kind {kind} access {access} {major}:{minor}");
         }
     }
 

@@ -18,9 +18,8 @@ use std::path::PathBuf;
 
 /// Version 1 controllers in which containers have a cgroup. Some are only needed for visibility:
 /// Java ignores its limits without `cpuset`.
-const V1_CONTROLLERS: [&str; 8] = [
-    "cpu", "cpuacct", "cpuset", "memory", "pids", "blkio", "freezer", "devices",
-];
+const V1_CONTROLLERS: [&str; 8] =
+    ["cpu", "cpuacct", "cpuset", "memory", "pids", "blkio", "freezer", "devices"];
 /// `f_type` of a version 1 hierarchy, from `linux/magic.h`.
 const CGROUP_MAGIC: u64 = 0x0027_e0eb;
 /// `f_type` of the version 2 hierarchy, from `linux/magic.h`.
@@ -117,15 +116,9 @@ impl Hierarchies {
             }
         }
         if !v1.is_empty() {
-            return Some(Self {
-                version: Version::V1,
-                hierarchies: v1,
-            });
+            return Some(Self { version: Version::V1, hierarchies: v1 });
         }
-        v2.map(|hierarchy| Self {
-            version: Version::V2,
-            hierarchies: vec![hierarchy],
-        })
+        v2.map(|hierarchy| Self { version: Version::V2, hierarchies: vec![hierarchy] })
     }
 
     fn detached(known: &[Vec<String>]) -> Result<Self> {
@@ -134,26 +127,14 @@ impl Hierarchies {
             let subject = controllers.join(",");
             let root = mount_detached("cgroup", controllers).during(Step::FindCgroups, subject)?;
             let controllers = controllers.clone();
-            hierarchies.push(Hierarchy {
-                controllers,
-                root: Root::Detached(root),
-            });
+            hierarchies.push(Hierarchy { controllers, root: Root::Detached(root) });
         }
         if !hierarchies.is_empty() {
-            return Ok(Self {
-                version: Version::V1,
-                hierarchies,
-            });
+            return Ok(Self { version: Version::V1, hierarchies });
         }
         let root = mount_detached("cgroup2", &[]).during(Step::FindCgroups, "cgroup2")?;
-        let hierarchy = Hierarchy {
-            controllers: Vec::new(),
-            root: Root::Detached(root),
-        };
-        Ok(Self {
-            version: Version::V2,
-            hierarchies: vec![hierarchy],
-        })
+        let hierarchy = Hierarchy { controllers: Vec::new(), root: Root::Detached(root) };
+        Ok(Self { version: Version::V2, hierarchies: vec![hierarchy] })
     }
 
     /// Returns the container's own cgroups as mounts. Called in the container's mount namespace
@@ -170,11 +151,7 @@ impl Hierarchies {
                 Root::Detached(_) => None,
             };
             let controllers = hierarchy.controllers.clone();
-            views.push(View {
-                version: self.version,
-                controllers,
-                mount,
-            });
+            views.push(View { version: self.version, controllers, mount });
         }
         Ok(views)
     }
@@ -286,11 +263,9 @@ impl Hierarchy {
         match open_dir(self.root()?, parent) {
             Ok(dir) => Ok(Some(dir)),
             Err(Errno::NOENT) => Ok(None),
-            Err(errno) => Err(RuntimeError::errno(
-                Step::Cgroup,
-                format!("{parent} of {self}"),
-                errno,
-            )),
+            Err(errno) => {
+                Err(RuntimeError::errno(Step::Cgroup, format!("{parent} of {self}"), errno))
+            }
         }
     }
 
@@ -349,9 +324,7 @@ impl fmt::Display for Hierarchy {
 }
 
 fn is_wanted(controllers: &[String]) -> bool {
-    controllers
-        .iter()
-        .any(|name| V1_CONTROLLERS.contains(&name.as_str()))
+    controllers.iter().any(|name| V1_CONTROLLERS.contains(&name.as_str()))
 }
 
 /// Mounts an existing hierarchy as a detached mount.
@@ -361,11 +334,7 @@ fn mount_detached(fs_type: &str, controllers: &[String]) -> rustix::io::Result<O
         fsconfig_set_flag(&context, controller.as_str())?;
     }
     fsconfig_create(&context)?;
-    fsmount(
-        &context,
-        FsMountFlags::FSMOUNT_CLOEXEC,
-        MountAttrFlags::empty(),
-    )
+    fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::empty())
 }
 
 /// A cgroup file system in the mount table.
@@ -399,11 +368,7 @@ fn parse_mounts(mountinfo: &str, known: &[Vec<String>]) -> Vec<CgroupMount> {
             Version::V1 => known.iter().find(has_all).cloned().unwrap_or_default(),
             Version::V2 => Vec::new(),
         };
-        Some(CgroupMount {
-            version,
-            point: point.into(),
-            controllers,
-        })
+        Some(CgroupMount { version, point: point.into(), controllers })
     };
     mountinfo.lines().filter_map(parse_line).collect()
 }
@@ -415,13 +380,7 @@ fn parse_known(cgroup: &str) -> Vec<Vec<String>> {
     cgroup
         .lines()
         .filter_map(|line| line.split(':').nth(1))
-        .map(|names| {
-            names
-                .split(',')
-                .filter(is_controller)
-                .map(String::from)
-                .collect()
-        })
+        .map(|names| names.split(',').filter(is_controller).map(String::from).collect())
         .filter(|controllers: &Vec<String>| !controllers.is_empty())
         .collect()
 }
@@ -432,9 +391,7 @@ pub(crate) fn unescape(field: &str) -> String {
     let mut rest = field;
     while let Some(at) = rest.find('\\') {
         text.push_str(&rest[..at]);
-        let code = rest
-            .get(at + 1..at + 4)
-            .and_then(|octal| u8::from_str_radix(octal, 8).ok());
+        let code = rest.get(at + 1..at + 4).and_then(|octal| u8::from_str_radix(octal, 8).ok());
         match code {
             Some(code) if code.is_ascii() => {
                 text.push(char::from(code));
@@ -482,11 +439,7 @@ mod tests {
     fn hybrid_hierarchies_are_used_as_version_1() {
         let found = Hierarchies::of_mounts(&mounts(), |_| true).unwrap();
         assert_eq!(found.version, Version::V1);
-        let names: Vec<_> = found
-            .hierarchies
-            .iter()
-            .map(|one| one.controllers.join("+"))
-            .collect();
+        let names: Vec<_> = found.hierarchies.iter().map(|one| one.controllers.join("+")).collect();
         assert_eq!(names, ["cpu+cpuacct", "memory"]);
         assert!(matches!(&found.hierarchies[1].root,
             Root::Mounted(path) if path.to_str() == Some("/sys/fs/cgroup/my memory")));
@@ -510,12 +463,9 @@ mod tests {
 
     #[test]
     fn mountinfo_escapes_are_decoded() {
-        for (field, text) in [
-            (r"/a\040b", "/a b"),
-            (r"/a\134b", r"/a\b"),
-            (r"/a\", r"/a\"),
-            (r"/ä\9", r"/ä\9"),
-        ] {
+        for (field, text) in
+            [(r"/a\040b", "/a b"), (r"/a\134b", r"/a\b"), (r"/a\", r"/a\"), (r"/ä\9", r"/ä\9")]
+        {
             assert_eq!(unescape(field), text);
         }
     }

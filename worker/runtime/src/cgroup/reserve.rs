@@ -66,14 +66,9 @@ mod tests {
 
     #[test]
     fn memory_is_reserved_for_the_host() {
-        for (machine_mib, all_mib) in [
-            (100, 50),
-            (512, 384),
-            (1024, 896),
-            (4096, 3840),
-            (16_384, 15_360),
-            (262_144, 261_120),
-        ] {
+        for (machine_mib, all_mib) in
+            [(100, 50), (512, 384), (1024, 896), (4096, 3840), (16_384, 15_360), (262_144, 261_120)]
+        {
             assert_eq!(all_memory_bytes(machine_mib * MIB), all_mib * MIB);
         }
     }

@@ -63,11 +63,7 @@ const fn source<T>(
     file: &'static str,
     add: fn(&str, &mut T),
 ) -> Source<T> {
-    Source {
-        controller,
-        file,
-        add,
-    }
+    Source { controller, file, add }
 }
 
 /// Unit of `cpuacct.stat` in milliseconds, which Linux has on all supported architectures.
@@ -130,11 +126,7 @@ static V2: [Source<Usage>; 5] = [
     }),
     source("io", "io.stat", |text, usage| {
         // Lines such as `8:0 rbytes=4096 wbytes=0 rios=1 wios=0 dbytes=0 dios=0`.
-        let field = |name| {
-            sum(text, |line| {
-                line.split(' ').find_map(|it| it.strip_prefix(name))
-            })
-        };
+        let field = |name| sum(text, |line| line.split(' ').find_map(|it| it.strip_prefix(name)));
         usage.read_bytes = field("rbytes=");
         usage.written_bytes = field("wbytes=");
     }),
@@ -167,9 +159,7 @@ static V2_LIMITS: [Source<Limits>; 2] = [
 
 /// Billionths of a CPU for this many microseconds in each period.
 fn nano_cpus(quota_us: u64, period_us: u64) -> Option<u64> {
-    quota_us
-        .saturating_mul(1_000_000_000)
-        .checked_div(period_us)
+    quota_us.saturating_mul(1_000_000_000).checked_div(period_us)
 }
 
 impl Hierarchies {
@@ -298,17 +288,9 @@ mod tests {
 
     #[test]
     fn limits_are_equal_in_both_cgroup_versions() {
-        let limits = |nano_cpus, memory_bytes| Limits {
-            nano_cpus,
-            memory_bytes,
-        };
+        let limits = |nano_cpus, memory_bytes| Limits { nano_cpus, memory_bytes };
         for (quota, memory, max, expected) in [
-            (
-                "-1\n",
-                "9223372036854771712\n",
-                ["max 100000\n", "max\n"],
-                limits(None, None),
-            ),
+            ("-1\n", "9223372036854771712\n", ["max 100000\n", "max\n"], limits(None, None)),
             (
                 "150000\n",
                 "67108864\n",
@@ -344,10 +326,7 @@ mod tests {
         let v1 = [
             ("cpuacct.usage", "1500000\n"),
             ("cpuacct.stat", "user 2\nsystem 1\n"),
-            (
-                "cpu.stat",
-                "nr_periods 9\nnr_throttled 2\nthrottled_time 7000\n",
-            ),
+            ("cpu.stat", "nr_periods 9\nnr_throttled 2\nthrottled_time 7000\n"),
             ("memory.usage_in_bytes", "10000\n"),
             ("memory.stat", "inactive_file 1\ntotal_inactive_file 4000\n"),
             ("pids.current", "3\n"),
@@ -366,10 +345,7 @@ mod tests {
             ("memory.current", "10000\n"),
             ("memory.stat", "anon 1\ninactive_file 4000\n"),
             ("pids.current", "3\n"),
-            (
-                "io.stat",
-                "8:0 rbytes=10 wbytes=4 rios=1\n8:16 rbytes=20 wbytes=0\n",
-            ),
+            ("io.stat", "8:0 rbytes=10 wbytes=4 rios=1\n8:16 rbytes=20 wbytes=0\n"),
         ];
         assert_eq!(parse(&V2, &v2), expected);
     }
@@ -377,9 +353,8 @@ mod tests {
     #[test]
     fn all_threads_read_their_containers() {
         let parent = tempfile::tempdir().unwrap();
-        let ids: Vec<String> = (0..4 * THREAD_CONTAINERS_MIN + 1)
-            .map(|number| number.to_string())
-            .collect();
+        let ids: Vec<String> =
+            (0..4 * THREAD_CONTAINERS_MIN + 1).map(|number| number.to_string()).collect();
         for id in &ids {
             let dir = parent.path().join(id);
             std::fs::create_dir(&dir).unwrap();

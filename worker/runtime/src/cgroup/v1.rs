@@ -104,17 +104,12 @@ fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsup
     let mut unsupported = BTreeSet::new();
     if let Some(bytes) = resources.memory_bytes {
         let member = controller(cgroup, "memory")?;
-        if member
-            .write("memory.limit_in_bytes", bytes, Step::Cgroup)
-            .is_err()
-        {
+        if member.write("memory.limit_in_bytes", bytes, Step::Cgroup).is_err() {
             // It would exceed the present limit with swap. That one is set again below.
             let _ = member.write("memory.memsw.limit_in_bytes", -1, Step::Cgroup);
             member.write("memory.limit_in_bytes", bytes, Step::Cgroup)?;
         }
-        let both = resources
-            .memory_and_swap_bytes
-            .unwrap_or(bytes.saturating_mul(2));
+        let both = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
         let value = match both {
             u64::MAX => "-1".to_owned(),
             both => both.to_string(),

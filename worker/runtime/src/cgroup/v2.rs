@@ -96,9 +96,7 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<U
     }
     if let Some(bytes) = resources.memory_bytes {
         write("memory.max", bytes.to_string())?;
-        let both = resources
-            .memory_and_swap_bytes
-            .unwrap_or(bytes.saturating_mul(2));
+        let both = resources.memory_and_swap_bytes.unwrap_or(bytes.saturating_mul(2));
         let swap = match both {
             u64::MAX => "max".to_owned(),
             both => both.saturating_sub(bytes).to_string(),
@@ -189,32 +187,20 @@ mod tests {
         ] {
             let cgroup = tempfile::tempdir().unwrap();
             let file = |name: &&str| cgroup.path().join(name);
-            existing
-                .iter()
-                .for_each(|name| std::fs::write(file(name), "").unwrap());
+            existing.iter().for_each(|name| std::fs::write(file(name), "").unwrap());
             let member = CgroupDir {
                 controllers: vec![],
                 name: "c".into(),
                 dir: std::fs::File::open(cgroup.path()).unwrap().into(),
             };
-            let resources = Resources {
-                io_weight: Some(500),
-                ..Resources::default()
-            };
+            let resources = Resources { io_weight: Some(500), ..Resources::default() };
             let result = limit_io(&member, &resources);
             let unsupported = |kind| BTreeSet::from_iter(existing.is_empty().then_some(kind));
             assert_eq!(result.unwrap(), unsupported(Unsupported::IoWeight));
-            let written = existing
-                .iter()
-                .map(|name| std::fs::read_to_string(file(name)).unwrap());
+            let written = existing.iter().map(|name| std::fs::read_to_string(file(name)).unwrap());
             assert!(written.eq(expected.iter().copied()), "{existing:?}");
             let of_device = Resources {
-                io_limits: vec![IoLimit {
-                    major: 8,
-                    minor: 1,
-                    kind: IoKind::Weight,
-                    rate: 500,
-                }],
+                io_limits: vec![IoLimit { major: 8, minor: 1, kind: IoKind::Weight, rate: 500 }],
                 ..Resources::default()
             };
             let result = limit_io(&member, &of_device);
@@ -228,14 +214,9 @@ mod tests {
 
     #[test]
     fn cpu_shares_are_converted_to_weight() {
-        for (shares, weight) in [
-            (0, 1),
-            (2, 1),
-            (1024, 100),
-            (512, 59),
-            (262_144, 10_000),
-            (u64::MAX, 10_000),
-        ] {
+        for (shares, weight) in
+            [(0, 1), (2, 1), (1024, 100), (512, 59), (262_144, 10_000), (u64::MAX, 10_000)]
+        {
             assert_eq!(weight_of_shares(shares), weight, "{shares}");
         }
     }

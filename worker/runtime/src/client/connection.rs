@@ -20,10 +20,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(stream: UnixStream) -> Self {
         // Responses are short, and there can be a thousand waiting connections.
-        Self {
-            stream: BufReader::with_capacity(1024, stream),
-            begun: Vec::new(),
-        }
+        Self { stream: BufReader::with_capacity(1024, stream), begun: Vec::new() }
     }
 
     /// Connects to the shim of a container's directory, through a descriptor because a socket
@@ -64,10 +61,7 @@ impl Connection {
     /// Returns the next response. Cancel safe.
     pub(super) async fn response(&mut self) -> io::Result<Reply> {
         let left = REPLY_BYTES_MAX.saturating_sub(self.begun.len());
-        (&mut self.stream)
-            .take(left as u64)
-            .read_until(b'\n', &mut self.begun)
-            .await?;
+        (&mut self.stream).take(left as u64).read_until(b'\n', &mut self.begun).await?;
         let text = std::mem::take(&mut self.begun);
         if text.last() != Some(&b'\n') {
             return Err(ErrorKind::UnexpectedEof.into());
@@ -81,12 +75,7 @@ impl Connection {
     /// Waits until the shim closes the connection.
     pub(super) async fn closed(&mut self) {
         let mut rest = [0; 256];
-        while self
-            .stream
-            .read(&mut rest)
-            .await
-            .is_ok_and(|count| count > 0)
-        {}
+        while self.stream.read(&mut rest).await.is_ok_and(|count| count > 0) {}
     }
 }
 

@@ -56,15 +56,7 @@ struct Inner {
 impl Container {
     pub(super) fn new(shared: Arc<Shared>, id: &str, pid: i32) -> Self {
         let dir = shared.dir(id);
-        Self {
-            inner: Arc::new(Inner {
-                shared,
-                id: id.to_owned(),
-                dir,
-                pid,
-            }),
-            mounts: None,
-        }
+        Self { inner: Arc::new(Inner { shared, id: id.to_owned(), dir, pid }), mounts: None }
     }
 
     /// ID of the container.
@@ -92,9 +84,7 @@ impl Container {
         let state = state.map_err(|fault| self.failed(fault))?;
         let network = state.map(|state| ContainerNetwork::of(state.init));
         let network = network.transpose().map_err(|error| self.io(error))?;
-        network
-            .flatten()
-            .ok_or_else(|| Error::Ended(self.inner.id.clone()))
+        network.flatten().ok_or_else(|| Error::Ended(self.inner.id.clone()))
     }
 
     /// Directory of its logs, for [`crate::log::Reader`].
@@ -132,8 +122,7 @@ impl Container {
     /// Stops or continues all processes, and waits until they have. A stopped container does not react to
     /// signals.
     pub async fn pause(&self, is_paused: bool) -> Result<(), Error> {
-        self.change_cgroup(move |cgroup| cgroup.pause(is_paused))
-            .await
+        self.change_cgroup(move |cgroup| cgroup.pause(is_paused)).await
     }
 
     /// Replaces the limits of a running container, except those for the access to devices. After an
@@ -217,15 +206,9 @@ impl Container {
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
         };
         match self.call(request).await? {
-            Some(Reply::Executed {
-                code,
-                output,
-                timed_out,
-            }) => Ok(ExecResult {
-                code,
-                output,
-                timed_out,
-            }),
+            Some(Reply::Executed { code, output, timed_out }) => {
+                Ok(ExecResult { code, output, timed_out })
+            }
             Some(Reply::Failed { fault }) => Err(self.failed(fault)),
             Some(Reply::Exited { .. }) => Err(Error::Ended(self.inner.id.clone())),
             Some(other) => Err(self.unexpected(other)),
@@ -257,9 +240,7 @@ impl Container {
         ours: NewStreams,
         theirs: &[BorrowedFd<'_>],
     ) -> Result<ExecProcess, Error> {
-        let request = Request::Spawn {
-            program: program.clone(),
-        };
+        let request = Request::Spawn { program: program.clone() };
         let (connection, response) = self.send_streams(&request, theirs).await?;
         let Reply::Done { pid } = response else {
             return Err(self.refused(response));
@@ -344,12 +325,7 @@ impl Container {
         let unreachable = |error: &io::Error| is_gone(error);
         match Connection::open(&self.inner.dir).await {
             Ok(mut connection) => {
-                match connection
-                    .call(Request::Signal {
-                        signal: libc::SIGKILL,
-                    })
-                    .await
-                {
+                match connection.call(Request::Signal { signal: libc::SIGKILL }).await {
                     Err(error) if !is_gone(&error) => return Err(self.io(error)),
                     Ok(_) | Err(_) => {}
                 }
@@ -449,10 +425,7 @@ impl Container {
         {
             return Error::Ended(self.inner.id.clone());
         }
-        Error::Fault {
-            id: self.inner.id.clone(),
-            fault,
-        }
+        Error::Fault { id: self.inner.id.clone(), fault }
     }
 
     fn io(&self, error: io::Error) -> Error {
@@ -460,9 +433,6 @@ impl Container {
     }
 
     fn unexpected(&self, reply: Reply) -> Error {
-        Error::Protocol {
-            id: self.inner.id.clone(),
-            response: format!("{reply:?}"),
-        }
+        Error::Protocol { id: self.inner.id.clone(), response: format!("{reply:?}") }
     }
 }

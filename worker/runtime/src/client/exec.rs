@@ -94,11 +94,7 @@ impl NewStreams {
             }
             false => None,
         };
-        let ours = Self::Pipes {
-            input,
-            output: output.into(),
-            errors: errors.into(),
-        };
+        let ours = Self::Pipes { input, output: output.into(), errors: errors.into() };
         Ok((ours, theirs))
     }
 
@@ -112,12 +108,8 @@ impl NewStreams {
         }
         let (input, their_input) = UnixStream::pair()?;
         let theirs = [their_output.into(), their_errors.into(), their_input.into()];
-        let ours = Self::Attached {
-            input,
-            has_input,
-            output: output.into(),
-            errors: errors.into(),
-        };
+        let ours =
+            Self::Attached { input, has_input, output: output.into(), errors: errors.into() };
         Ok((ours, theirs))
     }
 
@@ -135,17 +127,8 @@ impl NewStreams {
                 terminal = Some(end);
                 (Some(input), Some(output), None)
             }
-            Self::Pipes {
-                input,
-                output,
-                errors,
-            } => (input, Some(output), Some(errors)),
-            Self::Attached {
-                input,
-                has_input,
-                output,
-                errors,
-            } => {
+            Self::Pipes { input, output, errors } => (input, Some(output), Some(errors)),
+            Self::Attached { input, has_input, output, errors } => {
                 let mut end = receive_end(&input)?;
                 if let Some(device) = end.take_if(|end| isatty(&*end)) {
                     end = has_input.then(|| device.try_clone()).transpose()?;
@@ -160,11 +143,7 @@ impl NewStreams {
         Ok(ExecProcess {
             pid: None,
             connection,
-            input: Input {
-                stream: stream(input)?,
-                socket,
-                ..Input::default()
-            },
+            input: Input { stream: stream(input)?, socket, ..Input::default() },
             output: stream(output)?,
             errors: stream(errors)?,
             terminal,
@@ -370,10 +349,7 @@ impl Stream {
     fn new(end: OwnedFd) -> io::Result<Self> {
         rustix::io::ioctl_fionbio(&end, true)?;
         let end = syscall::watch(end)?;
-        Ok(Self {
-            end,
-            is_at_end: false,
-        })
+        Ok(Self { end, is_at_end: false })
     }
 
     async fn read(&self) -> io::Result<Vec<u8>> {

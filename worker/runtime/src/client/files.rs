@@ -59,11 +59,7 @@ impl Container {
         }
         let process = command
             .arg(request)
-            .stdin(if is_write {
-                Stdio::piped()
-            } else {
-                Stdio::null()
-            })
+            .stdin(if is_write { Stdio::piped() } else { Stdio::null() })
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             // A process that writes removes incomplete files when its input ends.
@@ -74,11 +70,7 @@ impl Container {
             // The default size also works.
             let _ = rustix::pipe::fcntl_setpipe_size(output, PIPE_BYTES);
         }
-        Ok(FileTransfer {
-            id,
-            process,
-            _permit: permit,
-        })
+        Ok(FileTransfer { id, process, _permit: permit })
     }
 
     /// Describes a file. Does not follow a symbolic link.
@@ -107,10 +99,7 @@ impl FileTransfer {
     /// The output of the process, for blocking reads. [`Self::finish`] returns whether it is complete.
     pub fn take_output(&mut self) -> io::Result<File> {
         let output = self.process.stdout.take();
-        Ok(output
-            .ok_or(io::ErrorKind::NotConnected)?
-            .into_owned_fd()?
-            .into())
+        Ok(output.ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?.into())
     }
 
     /// The next data of the response; `None` at the end.

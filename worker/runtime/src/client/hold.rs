@@ -32,10 +32,8 @@ impl Container {
     /// Tells the shim that the daemon still needs the pause. Returns false if that has ended.
     pub fn extend_hold(&self) -> bool {
         // Truncating sets its time.
-        let marker = std::fs::File::options()
-            .write(true)
-            .truncate(true)
-            .open(self.dir().join(HELD_FILE));
+        let marker =
+            std::fs::File::options().write(true).truncate(true).open(self.dir().join(HELD_FILE));
         marker.is_ok()
     }
 

@@ -18,10 +18,7 @@ use std::path::Path;
 const CRASH_REPORT_BYTES_MAX: usize = 2000;
 
 /// Time limit for a killed process, or a shim that has closed its socket, to exit.
-const END_MAX: Timespec = Timespec {
-    tv_sec: 2,
-    tv_nsec: 0,
-};
+const END_MAX: Timespec = Timespec { tv_sec: 2, tv_nsec: 0 };
 
 /// Returns the exit status of a container whose shim has exited. If the shim did not record it,
 /// kills the remaining processes, removes the cgroups and records [`Step::ShimDied`].
@@ -29,10 +26,7 @@ const END_MAX: Timespec = Timespec {
 /// A shim that is running but does not respond is an error, because its container must keep
 /// running.
 pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus, Error> {
-    let failed = |fault| Error::Fault {
-        id: id.to_owned(),
-        fault,
-    };
+    let failed = |fault| Error::Fault { id: id.to_owned(), fault };
     if let Some(status) = state::read::<ExitStatus>(dir, EXIT_FILE).map_err(failed)? {
         if status.is_of_dead_shim() {
             // The process that recorded it may still be cleaning up. The container has only exited
@@ -46,10 +40,8 @@ pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus
         && let Some(shim) = open(state.shim)
         && !ends_soon(&shim)
     {
-        let error = io::Error::new(
-            io::ErrorKind::ConnectionReset,
-            "it is running but does not respond",
-        );
+        let error =
+            io::Error::new(io::ErrorKind::ConnectionReset, "it is running but does not respond");
         return Err(failed_to("communicate with the shim of", dir)(error).into());
     }
     // The shim may have recorded the exit status last.
@@ -79,18 +71,12 @@ pub(super) fn finish(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error>
         // Clients receive the exit status before it ends.
         ends_soon(&shim);
     }
-    clear_processes(shared, id, dir).map_err(|fault| Error::Fault {
-        id: id.to_owned(),
-        fault,
-    })
+    clear_processes(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })
 }
 
 /// Removes everything of a container whose shim has exited.
 pub(super) fn clear(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
-    clear_processes(shared, id, dir).map_err(|fault| Error::Fault {
-        id: id.to_owned(),
-        fault,
-    })?;
+    clear_processes(shared, id, dir).map_err(|fault| Error::Fault { id: id.to_owned(), fault })?;
     shared.trash.discard(dir);
     Ok(())
 }

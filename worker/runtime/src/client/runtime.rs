@@ -64,13 +64,8 @@ impl Runtime {
     /// Loads the shim, creates the state directory and finds the cgroup hierarchies. Blocks for a
     /// few milliseconds.
     pub fn new(options: RuntimeOptions) -> Result<Self, Error> {
-        let RuntimeOptions {
-            shim,
-            state_dir,
-            cgroup_parent,
-            userns_remap: ids,
-            selinux_enabled,
-        } = options;
+        let RuntimeOptions { shim, state_dir, cgroup_parent, userns_remap: ids, selinux_enabled } =
+            options;
         if cgroup_parent.is_empty() || !cgroup_parent.split('/').all(is_valid_id) {
             return Err(Error::InvalidId(cgroup_parent));
         }
@@ -79,10 +74,8 @@ impl Runtime {
         let state_dir = state_dir
             .canonicalize()
             .map_err(failed_to("resolve the state directory", &state_dir))?;
-        let hierarchies = Hierarchies::detect().map_err(|fault| Error::Fault {
-            id: String::from("-"),
-            fault,
-        })?;
+        let hierarchies =
+            Hierarchies::detect().map_err(|fault| Error::Fault { id: String::from("-"), fault })?;
         let program = Arc::new(ShimProgram::load(&shim)?);
         let runtime = Self {
             shared: Arc::new(Shared {
@@ -102,12 +95,7 @@ impl Runtime {
             }
         }
         if let Some(ids) = ids {
-            let Shared {
-                program,
-                trash,
-                state_dir,
-                ..
-            } = &*runtime.shared;
+            let Shared { program, trash, state_dir, .. } = &*runtime.shared;
             user_namespaces::check(program, trash, state_dir, ids)?;
         }
         if apparmor::is_profile_missing() {
@@ -148,8 +136,7 @@ impl Runtime {
     /// nothing remains. If the future is dropped, the container may still be created:
     /// [`Self::attach`] finds it.
     pub async fn create(&self, id: &str, spec: &RuntimeSpec) -> Result<Container, Error> {
-        self.create_with(id, spec, ContainerSecrets::default())
-            .await
+        self.create_with(id, spec, ContainerSecrets::default()).await
     }
 
     /// Like [`Self::create`], with secrets.
@@ -183,12 +170,8 @@ impl Runtime {
             parent => parent,
         };
         let (hierarchies, name) = (&self.shared.hierarchies, format!("trial-{id}"));
-        Cgroup::try_limits(hierarchies, parent, &name, &spec.resources).map_err(|fault| {
-            Error::Fault {
-                id: id.to_owned(),
-                fault,
-            }
-        })
+        Cgroup::try_limits(hierarchies, parent, &name, &spec.resources)
+            .map_err(|fault| Error::Fault { id: id.to_owned(), fault })
     }
 
     /// Like [`Self::create_with`] for a container that has exited, with its files and logs. They also remain
@@ -244,10 +227,7 @@ impl Runtime {
             Err(error) => RuntimeError::refuse(Step::Shim, id, reap::crash_report(&dir, &error)),
         };
         self.discard(id, dir, has_files).await;
-        Err(Error::Fault {
-            id: id.to_owned(),
-            fault,
-        })
+        Err(Error::Fault { id: id.to_owned(), fault })
     }
 
     /// Finds an existing container, also of a previous daemon; `None` if there is none.
@@ -315,19 +295,12 @@ impl Runtime {
         let shared = &self.shared;
         let killed = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
             .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.kill()));
-        killed.map_err(|fault| Error::Fault {
-            id: id.to_owned(),
-            fault,
-        })
+        killed.map_err(|fault| Error::Fault { id: id.to_owned(), fault })
     }
 
     /// Pauses or resumes all containers. Best effort.
     pub fn pause(&self, is_paused: bool) {
-        let Shared {
-            hierarchies,
-            cgroup_parent,
-            ..
-        } = &*self.shared;
+        let Shared { hierarchies, cgroup_parent, .. } = &*self.shared;
         if let Err(fault) = hierarchies.freeze_parent(cgroup_parent, is_paused) {
             tracing::warn!(%fault, is_paused, "failed to pause or resume the containers");
         }
@@ -337,18 +310,13 @@ impl Runtime {
     pub fn usage(&self) -> Result<BTreeMap<String, Usage>, Error> {
         let hierarchies = &self.shared.hierarchies;
         let usage = self.shared.by_container(|parent| hierarchies.usage(parent));
-        usage.map_err(|fault| Error::Fault {
-            id: String::from("-"),
-            fault,
-        })
+        usage.map_err(|fault| Error::Fault { id: String::from("-"), fault })
     }
 
     /// Resource usage, limits and traffic of the running containers, by ID. Blocks.
     pub fn statistics(&self) -> Result<BTreeMap<String, ContainerStatistics>, Error> {
-        statistics::read(&self.shared).map_err(|fault| Error::Fault {
-            id: String::from("-"),
-            fault,
-        })
+        statistics::read(&self.shared)
+            .map_err(|fault| Error::Fault { id: String::from("-"), fault })
     }
 
     /// Removes the parent cgroup of the containers if it is empty, for a node that leaves.
@@ -356,10 +324,7 @@ impl Runtime {
         self.shared
             .hierarchies
             .remove_parent(&self.shared.cgroup_parent)
-            .map_err(|fault| Error::Fault {
-                id: String::from("-"),
-                fault,
-            })
+            .map_err(|fault| Error::Fault { id: String::from("-"), fault })
     }
 
     /// Removes a container that was not created, unless it has files of an earlier run.
@@ -420,10 +385,7 @@ impl Shared {
 
     /// Creates the directory of a container that can start again.
     fn make_files(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
-        let failed = |fault| Error::Fault {
-            id: config.id.clone(),
-            fault,
-        };
+        let failed = |fault| Error::Fault { id: config.id.clone(), fault };
         let dir = self.make_empty_dir(config)?;
         make_upper(&dir, config).map_err(failed)?;
         state::write(&dir, EXIT_FILE, &ExitStatus::default()).map_err(failed)?;
@@ -473,9 +435,7 @@ impl Shared {
             return Err(failed()(std::io::Error::other(status.to_string())).into());
         }
         // The log of a shim that has died is more informative.
-        let sent = private
-            .send(&ours)
-            .and_then(|()| (&ours).write_all(&control::line(config)));
+        let sent = private.send(&ours).and_then(|()| (&ours).write_all(&control::line(config)));
         if let Err(error) = sent {
             tracing::debug!(dir = %dir.display(), %error, "failed to send the configuration to the shim");
         }
@@ -485,9 +445,7 @@ impl Shared {
 
 async fn first_response(socket: BlockingUnixStream) -> std::io::Result<Reply> {
     socket.set_nonblocking(true)?;
-    Connection::new(tokio::net::UnixStream::from_std(socket)?)
-        .response()
-        .await
+    Connection::new(tokio::net::UnixStream::from_std(socket)?).response().await
 }
 
 /// Checks the names that become parts of paths.

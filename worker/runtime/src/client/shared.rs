@@ -40,9 +40,7 @@ impl Shared {
     pub(super) fn note_parent(&self, parent: String) {
         // The set is complete after each change.
         let parents = self.other_parents.lock();
-        parents
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(parent);
+        parents.unwrap_or_else(PoisonError::into_inner).insert(parent);
     }
 
     /// Reads a value for each container, by ID, from the parent cgroups of all of them.

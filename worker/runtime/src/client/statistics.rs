@@ -51,11 +51,8 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
             true => Traffic::default(),
             false => traffic(&std::fs::read_to_string(process.join("net/dev")).unwrap_or_default()),
         };
-        let statistics = ContainerStatistics {
-            usage,
-            limits: limits.remove(&id).unwrap_or_default(),
-            traffic,
-        };
+        let statistics =
+            ContainerStatistics { usage, limits: limits.remove(&id).unwrap_or_default(), traffic };
         all.insert(id, statistics);
     }
     Ok(all)
@@ -89,9 +86,7 @@ fn traffic(interfaces: &str) -> Traffic {
             (10, &mut sum.sent_errors),
             (11, &mut sum.sent_dropped),
         ] {
-            let counter = counters
-                .get(column)
-                .and_then(|text| text.parse::<u64>().ok());
+            let counter = counters.get(column).and_then(|text| text.parse::<u64>().ok());
             *total += counter.unwrap_or(0);
         }
     }

@@ -57,9 +57,7 @@ impl Trash {
     pub(super) fn discard(&self, dir: &Path) {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         // The ID may be reused before the directory is removed.
-        let moved = self
-            .dir
-            .join(format!("{name}-{}", crate::syscall::now_ns()));
+        let moved = self.dir.join(format!("{name}-{}", crate::syscall::now_ns()));
         let removed = match std::fs::rename(dir, &moved) {
             Ok(()) => moved,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return,
@@ -98,9 +96,7 @@ impl Trash {
             // The caller may have stopped waiting.
             let _ = ended.try_send(());
         };
-        let thread = std::thread::Builder::new()
-            .name("removal".to_owned())
-            .spawn(removal);
+        let thread = std::thread::Builder::new().name("removal".to_owned()).spawn(removal);
         if let Err(error) = thread {
             tracing::error!(%error, "files of removed containers stay until the daemon restarts");
         }
@@ -133,11 +129,7 @@ mod tests {
     fn size_depth_and_number_of_files_count() {
         let many = (0..100).map(|number| (number.to_string(), 0)).collect();
         for (name, files, expected) in [
-            (
-                "few",
-                vec![("a/b".to_owned(), 5000), ("c".to_owned(), 1)],
-                true,
-            ),
+            ("few", vec![("a/b".to_owned(), 5000), ("c".to_owned(), 1)], true),
             ("large", vec![("a/b".to_owned(), 300_000)], false),
             ("deep", vec![("d/".repeat(100) + "f", 0)], false),
             ("many", many, false),

@@ -46,11 +46,7 @@ pub(super) struct Comparison<'a, 'b> {
 
 impl<'a, 'b> Comparison<'a, 'b> {
     pub(super) fn new(descriptors: &'a Descriptors, report: &'a mut Report<'b>) -> Self {
-        Self {
-            descriptors,
-            report,
-            parents: Vec::new(),
-        }
+        Self { descriptors, report, parents: Vec::new() }
     }
 
     /// Compares the root directories. As in Docker, their own attributes do not matter.
@@ -165,10 +161,7 @@ fn child(directory: &Node, name: &[u8]) -> io::Result<Option<Node>> {
     match Node::at(directory, name) {
         Ok(node) => Ok(Some(node)),
         Err(error)
-            if matches!(
-                error.kind(),
-                ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle
-            ) =>
+            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle) =>
         {
             Ok(None)
         }

@@ -109,12 +109,7 @@ impl ContainerFiles {
         };
         move_into_thread_name_spaces(process.as_fd(), ThreadNameSpaceType::MOUNT)
             .during(Step::Mount, "enter the container")?;
-        Ok(Some(Self {
-            root,
-            ids: ids_of(range),
-            range,
-            _copy: None,
-        }))
+        Ok(Some(Self { root, ids: ids_of(range), range, _copy: None }))
     }
 
     /// Gives all files that this process creates from now on to the container's root.
@@ -126,9 +121,7 @@ impl ContainerFiles {
 /// Parses `/proc/PID/uid_map`. Returns `None` for the user namespace of the host.
 fn range(map: &str) -> Option<IdRange> {
     let mut numbers = map.split_ascii_whitespace().skip(1);
-    format!("{}:{}", numbers.next()?, numbers.next()?)
-        .parse()
-        .ok()
+    format!("{}:{}", numbers.next()?, numbers.next()?).parse().ok()
 }
 
 /// Prevents other processes from changing the files of a container that does not run.
@@ -169,11 +162,7 @@ impl Stored {
 
     /// Mounts the files in a mount namespace of this process.
     pub(super) fn open(files: &StoredFiles) -> Result<Self> {
-        let View {
-            upper,
-            merged,
-            image,
-        } = stopped::view(files)?;
+        let View { upper, merged, image } = stopped::view(files)?;
         Ok(Self {
             upper: Node::new(upper)?,
             merged: Node::new(merged)?,

@@ -61,11 +61,7 @@ impl EnterContainer<'_> {
     }
 
     fn enter(&self) -> Result<()> {
-        let Streams {
-            input,
-            output,
-            errors,
-        } = &self.streams;
+        let Streams { input, output, errors } = &self.streams;
         let outputs = [output, errors.as_ref().unwrap_or(output)];
         close_inherited(&self.channel, input.as_ref(), outputs, std::iter::empty())?;
         apparmor::confine_next_program(&self.config.spec)?;

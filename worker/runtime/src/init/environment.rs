@@ -19,10 +19,7 @@ pub(crate) fn hostname(config: &ShimConfig) -> String {
         return config.spec.hostname.clone();
     }
     if config.spec.network == Namespace::Host || config.spec.shares_hostname {
-        return rustix::system::uname()
-            .nodename()
-            .to_string_lossy()
-            .into_owned();
+        return rustix::system::uname().nodename().to_string_lossy().into_owned();
     }
     let id = match config.spec.docker_id.as_str() {
         "" => config.id.as_str(),
@@ -45,12 +42,7 @@ pub(super) fn complete(
     let mut env: Vec<Option<String>> = Vec::new();
     // An image can have very many variables.
     let mut positions = HashMap::new();
-    for pair in defaults
-        .iter()
-        .chain(&terminal)
-        .chain(&spec.env)
-        .chain(private)
-    {
+    for pair in defaults.iter().chain(&terminal).chain(&spec.env).chain(private) {
         // A name without a value removes the variable.
         let (name, variable) = match pair.split_once('=') {
             // As in Docker, an empty home is that of the user.
@@ -80,23 +72,14 @@ mod tests {
         let path = format!("PATH={PATH}");
         for (env, expected) in [
             (&[][..], &[path.as_str(), "HOSTNAME=h", "HOME=/root"][..]),
-            (
-                &["A=1", "B=x=y", "A=2"],
-                &[&path, "HOSTNAME=h", "HOME=/root", "A=2", "B=x=y"],
-            ),
-            (
-                &["PATH=/p", "HOME="],
-                &["PATH=/p", "HOSTNAME=h", "HOME=/root"],
-            ),
+            (&["A=1", "B=x=y", "A=2"], &[&path, "HOSTNAME=h", "HOME=/root", "A=2", "B=x=y"]),
+            (&["PATH=/p", "HOME="], &["PATH=/p", "HOSTNAME=h", "HOME=/root"]),
             (&["HOSTNAME", "NOTHING"], &[&path, "HOME=/root"]),
         ] {
             assert_eq!(complete(&spec(env), &[], "h", "/root"), expected, "{env:?}");
         }
         for (env, expected) in [(&[][..], "TERM=xterm"), (&["TERM=vt100"], "TERM=vt100")] {
-            let spec = RuntimeSpec {
-                tty: true,
-                ..spec(env)
-            };
+            let spec = RuntimeSpec { tty: true, ..spec(env) };
             assert_eq!(complete(&spec, &[], "h", "/root").last().unwrap(), expected);
         }
     }
@@ -113,10 +96,7 @@ mod tests {
 
     #[test]
     fn program_without_a_terminal_has_no_term() {
-        let container = RuntimeSpec {
-            tty: true,
-            ..RuntimeSpec::default()
-        };
+        let container = RuntimeSpec { tty: true, ..RuntimeSpec::default() };
         let spec = crate::spec::ExecSpec::default().apply_to(&container);
         let env = complete(&spec, &[], "h", "/root");
         assert!(!env.iter().any(|pair| pair.starts_with("TERM=")), "{env:?}");

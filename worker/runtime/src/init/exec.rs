@@ -28,25 +28,13 @@ impl Program {
             CString::new(text)
                 .map_err(|_| RuntimeError::refuse(Step::Exec, format!("{text:?}"), reason))
         };
-        let path = env
-            .iter()
-            .find_map(|pair| pair.strip_prefix("PATH="))
-            .unwrap_or("");
-        let candidates: Result<Vec<_>> = candidates(&name, path)
-            .iter()
-            .map(|path| c_string(path))
-            .collect();
+        let path = env.iter().find_map(|pair| pair.strip_prefix("PATH=")).unwrap_or("");
+        let candidates: Result<Vec<_>> =
+            candidates(&name, path).iter().map(|path| c_string(path)).collect();
         Ok(Self {
             candidates: candidates?,
-            args: spec
-                .args
-                .iter()
-                .map(|arg| c_string(arg))
-                .collect::<Result<_>>()?,
-            env: env
-                .iter()
-                .map(|pair| c_string(pair))
-                .collect::<Result<_>>()?,
+            args: spec.args.iter().map(|arg| c_string(arg)).collect::<Result<_>>()?,
+            env: env.iter().map(|pair| c_string(pair)).collect::<Result<_>>()?,
             name,
         })
     }
@@ -93,10 +81,7 @@ fn candidates(name: &str, path: &str) -> Vec<String> {
     if name.contains('/') {
         return vec![name.to_owned()];
     }
-    path.split(':')
-        .filter(|dir| !dir.is_empty())
-        .map(|dir| format!("{dir}/{name}"))
-        .collect()
+    path.split(':').filter(|dir| !dir.is_empty()).map(|dir| format!("{dir}/{name}")).collect()
 }
 
 #[cfg(test)]
@@ -105,10 +90,7 @@ mod tests {
 
     #[test]
     fn program_names_are_searched_in_path() {
-        assert_eq!(
-            candidates("sh", "/bin::/usr/bin"),
-            ["/bin/sh", "/usr/bin/sh"]
-        );
+        assert_eq!(candidates("sh", "/bin::/usr/bin"), ["/bin/sh", "/usr/bin/sh"]);
         assert_eq!(candidates("./sh", "/bin"), ["./sh"]);
         assert_eq!(candidates("/x/sh", "/bin"), ["/x/sh"]);
         assert!(candidates("sh", "").is_empty());

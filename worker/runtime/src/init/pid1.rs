@@ -24,10 +24,7 @@ pub(super) fn run_as_child(
         Err(errno) => return Err(errno).during(Step::Clone, "the program's process"),
     };
     // The child's copy of the socket tells the shim when the program runs.
-    debug_assert!(
-        channel.as_raw_fd() > 2,
-        "standard streams were connected before"
-    );
+    debug_assert!(channel.as_raw_fd() > 2, "standard streams were connected before");
     syscall::close_from(0).during(Step::Exec, "descriptors")?;
     loop {
         if let Some(code) = reap(child) {

@@ -33,15 +33,11 @@ pub(super) fn set_rlimits(rlimits: &[Rlimit]) -> Result<()> {
         let invalid = |error| RuntimeError::refuse(Step::Rlimit, &rlimit.name, error);
         let name = rlimit.name.parse::<UlimitName>().map_err(invalid)?;
         // In a user namespace, no process can exceed the hard limit of the node.
-        let ceiling = getrlimit(resource(name))
-            .maximum
-            .filter(|_| is_in_user_namespace());
+        let ceiling = getrlimit(resource(name)).maximum.filter(|_| is_in_user_namespace());
         let value =
             |limit: u64| Some(limit.min(ceiling.unwrap_or(u64::MAX))).filter(|it| *it != u64::MAX);
-        let limit = rustix::process::Rlimit {
-            current: value(rlimit.soft),
-            maximum: value(rlimit.hard),
-        };
+        let limit =
+            rustix::process::Rlimit { current: value(rlimit.soft), maximum: value(rlimit.hard) };
         let subject = || format!("{} to {}:{}", rlimit.name, rlimit.soft, rlimit.hard);
         setrlimit(resource(name), limit).during(Step::Rlimit, subject())?;
     }
@@ -110,15 +106,10 @@ pub(super) fn drop_to(user: &User, spec: &RuntimeSpec) -> Result<()> {
         set => set.during(Step::Privileges, "groups")?,
     }
     // Changing from user 0 clears the effective and permitted sets.
-    syscall::set_ids(user.uid, user.gid).during(
-        Step::Privileges,
-        format!("user {} group {}", user.uid, user.gid),
-    )?;
+    syscall::set_ids(user.uid, user.gid)
+        .during(Step::Privileges, format!("user {} group {}", user.uid, user.gid))?;
     let subject = "capabilities";
-    let now = capabilities(None)
-        .during(Step::Privileges, subject)?
-        .permitted
-        .bits();
+    let now = capabilities(None).during(Step::Privileges, subject)?.permitted.bits();
     let mask = keep.intersection(CapabilitySet::known_to(last)).bits() & now;
     // The inheritable set is always empty (CVE-2022-24769, CVE-2022-29162).
     syscall::set_capabilities(mask, mask, 0).during(Step::Privileges, subject)

@@ -38,10 +38,7 @@ impl Compressor {
     }
 
     fn is_running(&self) -> bool {
-        let no_wait = Timespec {
-            tv_sec: 0,
-            tv_nsec: 0,
-        };
+        let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
         let Some(running) = &self.running else {
             return false;
         };
@@ -114,10 +111,7 @@ impl LogFile {
     }
 
     fn compressed(file: File) -> Self {
-        Self::Compressed {
-            content: Box::new(BufReader::new(GzDecoder::new(file))),
-            offset: 0,
-        }
+        Self::Compressed { content: Box::new(BufReader::new(GzDecoder::new(file))), offset: 0 }
     }
 
     /// Continues at an offset of the original content.

@@ -52,11 +52,7 @@ impl Connection {
                 (socket, false)
             }
             LogAddress::Tcp(address) => (connect_tcp(address)?, true),
-            LogAddress::Tls {
-                address,
-                host,
-                options,
-            } => {
+            LogAddress::Tls { address, host, options } => {
                 // The files were valid when the container was created, and may be again soon.
                 let session = TlsSession::new(host, options).map_err(|_| Errno::ACCESS)?;
                 let socket = connect_tcp(address)?;
@@ -65,22 +61,12 @@ impl Connection {
                 (socket, true)
             }
         };
-        Ok(Self {
-            socket,
-            tls,
-            is_stream,
-            is_proven: false,
-        })
+        Ok(Self { socket, tls, is_stream, is_proven: false })
     }
 
     /// The connection to a process of this container.
     pub(super) fn to_process(socket: OwnedFd) -> Self {
-        Self {
-            socket,
-            tls: None,
-            is_stream: false,
-            is_proven: true,
-        }
+        Self { socket, tls: None, is_stream: false, is_proven: true }
     }
 
     /// The event after which more can be sent.
@@ -98,11 +84,7 @@ impl Connection {
             None => rustix::net::send(&self.socket, message, SendFlags::NOSIGNAL)?,
             Some((tls, socket)) => tls.send(socket, message).map_err(|error| {
                 let is_waiting = error.kind() == std::io::ErrorKind::WouldBlock;
-                if is_waiting {
-                    Errno::AGAIN
-                } else {
-                    Errno::PIPE
-                }
+                if is_waiting { Errno::AGAIN } else { Errno::PIPE }
             })?,
         };
         self.is_proven = true;

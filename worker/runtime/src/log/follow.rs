@@ -106,10 +106,7 @@ mod tests {
             }
             return;
         }
-        assert_eq!(
-            inotify::init(inotify::CreateFlags::CLOEXEC).err(),
-            Some(Errno::MFILE)
-        );
+        assert_eq!(inotify::init(inotify::CreateFlags::CLOEXEC).err(), Some(Errno::MFILE));
         let dir = tempfile::tempdir().unwrap();
         let reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
         let mut follower = Follower::new(dir.path(), reader).unwrap();

@@ -13,9 +13,8 @@ const INFORMATION: u8 = 6;
 /// Longest name of an application in RFC 5424.
 const APP_NAME_MAX: usize = 48;
 
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
+const MONTHS: [&str; 12] =
+    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// Converts records to messages.
 #[derive(Debug)]
@@ -44,12 +43,7 @@ impl Encoder {
                 }
                 Self::Journald { fields: encoded }
             }
-            LogFormat::Syslog {
-                version,
-                facility,
-                hostname,
-                tag,
-            } => {
+            LogFormat::Syslog { version, facility, hostname, tag } => {
                 let tag = word(tag, APP_NAME_MAX);
                 let is_local = matches!(receiver.address, LogAddress::Unix(_));
                 let origin = match version {
@@ -89,12 +83,7 @@ impl Encoder {
                 }
                 add_field(message, "MESSAGE", text);
             }
-            Self::Syslog {
-                version,
-                facility,
-                origin,
-                ..
-            } => {
+            Self::Syslog { version, facility, origin, .. } => {
                 let priority = facility * 8 + severity;
                 let start = match version {
                     SyslogFormat::Rfc3164 => {
@@ -122,9 +111,7 @@ impl Encoder {
     /// Separates a message from the next one on a stream.
     pub(super) fn delimit(&self, message: &mut Vec<u8>) {
         match self {
-            Self::Syslog {
-                is_counted: true, ..
-            } => {
+            Self::Syslog { is_counted: true, .. } => {
                 let size = format!("{} ", message.len());
                 message.splice(..0, size.into_bytes());
             }
@@ -167,12 +154,8 @@ mod tests {
             "" => LogAddress::Unix("/dev/log".into()),
             address => LogAddress::Udp(address.parse().unwrap()),
         };
-        let header = Header {
-            text_bytes: text.len(),
-            stream,
-            end: LineEnd::Newline,
-            timestamp_ns: TIME_NS,
-        };
+        let header =
+            Header { text_bytes: text.len(), stream, end: LineEnd::Newline, timestamp_ns: TIME_NS };
         let mut message = Vec::new();
         let encoder = Encoder::new(&LogReceiver { address, format }, 7);
         encoder.encode(&header, text.as_bytes(), &mut message);
@@ -229,9 +212,7 @@ mod tests {
     fn journald_fields_with_line_breaks_have_a_length() {
         let fields = [("A", "1"), ("B", "x\ny")];
         let format = LogFormat::Journald {
-            fields: fields
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .to_vec(),
+            fields: fields.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
         };
         let expected = "A=1\nB\n\u{3}\0\0\0\0\0\0\0x\ny\nPRIORITY=3\n\
              SYSLOG_TIMESTAMP=2023-11-15T12:00:00.123456789Z\nMESSAGE=oops\n";

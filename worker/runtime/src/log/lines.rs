@@ -14,11 +14,7 @@ pub(crate) struct LineSplitter {
 
 impl LineSplitter {
     pub(crate) fn new(stream: Stream) -> Self {
-        Self {
-            stream,
-            begun: Vec::new(),
-            is_continued: false,
-        }
+        Self { stream, begun: Vec::new(), is_continued: false }
     }
 
     pub(crate) fn stream(&self) -> Stream {

@@ -175,33 +175,23 @@ impl Reader {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
                 numbers => numbers?,
             };
-            let Some(number) = numbers
-                .into_iter()
-                .find(|number| *number > self.position.file)
+            let Some(number) = numbers.into_iter().find(|number| *number > self.position.file)
             else {
                 return Ok(false);
             };
-            self.position = Position {
-                file: number,
-                offset: 0,
-            };
+            self.position = Position { file: number, offset: 0 };
         }
     }
 
     fn has_later_file(&self) -> io::Result<bool> {
-        Ok(file_numbers(&self.dir)?
-            .last()
-            .is_some_and(|last| *last > self.position.file))
+        Ok(file_numbers(&self.dir)?.last().is_some_and(|last| *last > self.position.file))
     }
 
     fn leave_file(&mut self) {
         self.file = None;
         let earlier_bytes = self.earlier_bytes.take();
         self.read_bytes = earlier_bytes.map(|bytes| bytes + self.position.offset);
-        self.position = Position {
-            file: self.position.file + 1,
-            offset: 0,
-        };
+        self.position = Position { file: self.position.file + 1, offset: 0 };
     }
 
     fn read(&mut self) -> io::Result<Step> {
@@ -240,10 +230,7 @@ impl Reader {
                 let start = if before.file == self.position.file {
                     before
                 } else {
-                    Position {
-                        file: self.position.file,
-                        offset: 0,
-                    }
+                    Position { file: self.position.file, offset: 0 }
                 };
                 starts.push_back(start);
                 if starts.len() > lines {
@@ -259,16 +246,10 @@ impl Reader {
 
 /// The size of all files before the last one, and the end of its last complete record.
 pub(super) fn end_of_file(dir: &Path, last: u64) -> io::Result<(u64, u64)> {
-    let start = Position {
-        file: last,
-        offset: 0,
-    };
+    let start = Position { file: last, offset: 0 };
     let mut reader = Reader::open(dir, Start::At(start), 0)?;
     while reader.next()?.is_some() {}
-    Ok((
-        reader.earlier_bytes.unwrap_or_default(),
-        reader.position.offset,
-    ))
+    Ok((reader.earlier_bytes.unwrap_or_default(), reader.position.offset))
 }
 
 /// Reads the record at `offset`, the current position of the file, and advances `offset`.
@@ -307,18 +288,8 @@ fn read_record(
         return Ok(None);
     }
     *offset += (HEADER_BYTES + header.text_bytes) as u64;
-    let Header {
-        stream,
-        end,
-        timestamp_ns,
-        ..
-    } = header;
-    Ok(Some(Record {
-        timestamp_ns,
-        stream,
-        end,
-        text,
-    }))
+    let Header { stream, end, timestamp_ns, .. } = header;
+    Ok(Some(Record { timestamp_ns, stream, end, text }))
 }
 
 /// Fills the buffer. Returns false if the file ends before.

@@ -85,9 +85,7 @@ impl Header {
             _ => return None,
         };
         let length = u32::from_le_bytes(bytes[..4].try_into().ok()?);
-        let text_bytes = usize::try_from(length)
-            .ok()
-            .filter(|bytes| *bytes <= TEXT_BYTES_MAX)?;
+        let text_bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= TEXT_BYTES_MAX)?;
         let timestamp_ns = u64::from_le_bytes(bytes[8..].try_into().ok()?);
         let end = if bytes[5] & FLAG_CONTINUED != 0 {
             LineEnd::Continued
@@ -96,12 +94,7 @@ impl Header {
         } else {
             LineEnd::Newline
         };
-        Some(Self {
-            text_bytes,
-            stream,
-            end,
-            timestamp_ns,
-        })
+        Some(Self { text_bytes, stream, end, timestamp_ns })
     }
 }
 
@@ -137,12 +130,7 @@ impl Records {
 
     pub(crate) fn notice(timestamp_ns: u64, text: &str) -> Self {
         let mut records = Self::default();
-        records.add(
-            timestamp_ns,
-            Stream::Notice,
-            LineEnd::Newline,
-            &[text.as_bytes()],
-        );
+        records.add(timestamp_ns, Stream::Notice, LineEnd::Newline, &[text.as_bytes()]);
         records
     }
 

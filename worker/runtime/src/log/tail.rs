@@ -20,10 +20,7 @@ pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
         let plain = File::open(dir.join(file_name(number)));
         let size = plain
             .as_ref()
-            .map_or_else(
-                |_| dir.join(compressed_name(number)).metadata(),
-                File::metadata,
-            )
+            .map_or_else(|_| dir.join(compressed_name(number)).metadata(), File::metadata)
             .ok()?
             .len();
         if size > distance {
@@ -41,17 +38,13 @@ pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
 /// header leads to the next one, so the last candidate that remains is real.
 fn record_after(file: &File, offset: u64) -> Option<u64> {
     let (mut magic, mut bytes) = ([0; MAGIC.len()], vec![0; SEARCH_BYTES]);
-    file.read_exact_at(&mut magic, 0)
-        .ok()
-        .filter(|()| magic == *MAGIC)?;
+    file.read_exact_at(&mut magic, 0).ok().filter(|()| magic == *MAGIC)?;
     file.read_exact_at(&mut bytes, offset).ok()?;
     let next = |at: usize| Some(at + HEADER_BYTES + first(&bytes[at..])?.1.len());
     let starts = possible_starts(&bytes).take_while(|at| *at < RECORD_BYTES_MAX);
     let mut candidates: BTreeSet<usize> = starts.filter_map(next).collect();
     loop {
-        let at = candidates
-            .pop_first()
-            .filter(|at| at + RECORD_BYTES_MAX <= SEARCH_BYTES)?;
+        let at = candidates.pop_first().filter(|at| at + RECORD_BYTES_MAX <= SEARCH_BYTES)?;
         if candidates.is_empty() {
             return Some(offset + at as u64);
         }

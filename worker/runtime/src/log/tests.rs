@@ -11,11 +11,7 @@ use std::path::Path;
 const START_BYTES: usize = MAGIC.len() + 16 + 8;
 
 fn new_writer(dir: &Path, file_bytes_max: u64, files_max: u32) -> Writer {
-    let options = LogOptions {
-        file_bytes_max,
-        files_max,
-        ..LogOptions::default()
-    };
+    let options = LogOptions { file_bytes_max, files_max, ..LogOptions::default() };
     Writer::new(dir.to_owned(), &options)
 }
 
@@ -59,13 +55,7 @@ fn output_is_split_into_lines() {
     new_writer(dir.path(), 1 << 20, 5).write(8, records.as_bytes());
     let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
     let mut seen = Vec::new();
-    while let Some(Record {
-        timestamp_ns,
-        stream,
-        end,
-        text,
-    }) = reader.next().unwrap()
-    {
+    while let Some(Record { timestamp_ns, stream, end, text }) = reader.next().unwrap() {
         seen.push((timestamp_ns, stream, end, text));
     }
     let expected = [
@@ -114,9 +104,7 @@ fn rotation_keeps_the_newest_files() {
     assert_eq!(texts.last().unwrap(), "line 99");
     assert!(texts.len() > 14 && texts.len() < 22, "{}", texts.len());
     let first: usize = texts[0].strip_prefix("line ").unwrap().parse().unwrap();
-    let expected: Vec<_> = (first..100)
-        .map(|number| format!("line {number}"))
-        .collect();
+    let expected: Vec<_> = (first..100).map(|number| format!("line {number}")).collect();
     assert_eq!(texts, expected);
 }
 
@@ -129,9 +117,7 @@ fn next_run_continues_the_last_file() {
         if run == 10 {
             // The machine has lost power.
             let last = file_name(*file_numbers(dir.path()).unwrap().last().unwrap());
-            let file = std::fs::File::options()
-                .append(true)
-                .open(dir.path().join(last));
+            let file = std::fs::File::options().append(true).open(dir.path().join(last));
             file.unwrap().write_all(&[7; 9]).unwrap();
         }
     }
@@ -155,24 +141,14 @@ fn tail_and_since() {
         (Start::Oldest, 98, &["line 98", "line 99"]),
         (Start::Oldest, 1000, &[]),
     ] {
-        assert_eq!(
-            read_all(dir.path(), start, since_ns),
-            expected,
-            "{start:?} {since_ns}"
-        );
+        assert_eq!(read_all(dir.path(), start, since_ns), expected, "{start:?} {since_ns}");
     }
     // More lines than exist, across all files.
-    assert_eq!(
-        read_all(dir.path(), Start::Tail(1000), 0),
-        read_all(dir.path(), Start::Oldest, 0)
-    );
+    assert_eq!(read_all(dir.path(), Start::Tail(1000), 0), read_all(dir.path(), Start::Oldest, 0));
     // Every line of every file as start of the tail.
     let all = read_all(dir.path(), Start::Oldest, 0);
     for lines in 1..all.len() {
-        assert_eq!(
-            read_all(dir.path(), Start::Tail(lines), 0),
-            all[all.len() - lines..]
-        );
+        assert_eq!(read_all(dir.path(), Start::Tail(lines), 0), all[all.len() - lines..]);
     }
 }
 
@@ -190,10 +166,7 @@ fn tail_counts_lines_not_parts() {
         records.add(1, Stream::Stdout, end, &[text.as_bytes()]);
     }
     new_writer(dir.path(), 1 << 20, 5).write(1, records.as_bytes());
-    assert_eq!(
-        read_all(dir.path(), Start::Tail(2), 0),
-        ["b1", "b2", "b3", "c"]
-    );
+    assert_eq!(read_all(dir.path(), Start::Tail(2), 0), ["b1", "b2", "b3", "c"]);
 }
 
 #[test]
@@ -212,19 +185,10 @@ fn reader_continues_during_rotation() {
     // Another reader can continue at an earlier position.
     let position = reader.position();
     write_lines(&mut writer, 105..107);
-    assert_eq!(
-        read_all(dir.path(), Start::At(position), 0),
-        ["line 105", "line 106"]
-    );
+    assert_eq!(read_all(dir.path(), Start::At(position), 0), ["line 105", "line 106"]);
     // If its file was removed, reading continues with the oldest one.
-    let early = Position {
-        file: 1,
-        offset: 50,
-    };
-    assert_eq!(
-        read_all(dir.path(), Start::At(early), 0),
-        read_all(dir.path(), Start::Oldest, 0)
-    );
+    let early = Position { file: 1, offset: 50 };
+    assert_eq!(read_all(dir.path(), Start::At(early), 0), read_all(dir.path(), Start::Oldest, 0));
 }
 
 #[test]
@@ -254,9 +218,7 @@ fn files_never_exceed_their_size() {
     }
     writer.write(1, records.as_bytes());
     let sizes = std::fs::read_dir(dir.path()).unwrap();
-    let sizes: Vec<u64> = sizes
-        .map(|file| file.unwrap().metadata().unwrap().len())
-        .collect();
+    let sizes: Vec<u64> = sizes.map(|file| file.unwrap().metadata().unwrap().len()).collect();
     assert_eq!(sizes.len(), 3);
     assert!(sizes.iter().all(|size| *size <= 2000), "{sizes:?}");
     // A longer line has its own file.
@@ -316,10 +278,7 @@ fn dropped_output_is_reported() {
     let mut reader = Reader::open(&log, Start::Oldest, 0).unwrap();
     let notice = reader.next().unwrap().unwrap();
     assert_eq!(notice.stream, Stream::Notice);
-    assert_eq!(
-        notice.text,
-        b"44 bytes of logs were dropped, because they could not be written"
-    );
+    assert_eq!(notice.text, b"44 bytes of logs were dropped, because they could not be written");
     assert_eq!(rest(&mut reader), ["line 2", "line 3"]);
 }
 
@@ -334,10 +293,7 @@ fn reading_ends_while_the_container_writes_faster() {
         seen.push(record.timestamp_ns);
         write_lines(&mut writer, written..written + 2);
         written += 2;
-        assert!(
-            seen.len() <= 3,
-            "reads lines that are newer than the request"
-        );
+        assert!(seen.len() <= 3, "reads lines that are newer than the request");
     }
     assert_eq!(seen, [1, 2, 3]);
 }
@@ -395,12 +351,7 @@ fn tail_starts_near_the_end_also_if_output_looks_like_records() {
         let mut writer = new_writer(dir.path(), file_bytes_max, 1000);
         for number in 0..2000 {
             let mut records = Records::default();
-            records.add(
-                number,
-                Stream::Stdout,
-                LineEnd::Continued,
-                &[forged.as_bytes()],
-            );
+            records.add(number, Stream::Stdout, LineEnd::Continued, &[forged.as_bytes()]);
             writer.write(number, records.as_bytes());
             write_lines(&mut writer, number..number + 1);
         }

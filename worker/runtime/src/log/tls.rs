@@ -47,10 +47,7 @@ impl TlsSession {
         let client = config.and_then(|config| ClientConnection::new(Arc::new(config), name));
         let mut client = client.map_err(|error| error.to_string())?;
         client.set_buffer_limit(None);
-        Ok(Self {
-            client,
-            encrypted: 0,
-        })
+        Ok(Self { client, encrypted: 0 })
     }
 
     /// The event after which [`Self::send`] can continue.

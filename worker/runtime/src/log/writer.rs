@@ -59,9 +59,7 @@ impl Writer {
         let (earlier_bytes, end) = end_of_file(&self.dir, number)?;
         if end > 0 {
             let mut options = std::fs::OpenOptions::new();
-            let file = options
-                .append(true)
-                .open(self.dir.join(file_name(number)))?;
+            let file = options.append(true).open(self.dir.join(file_name(number)))?;
             file.set_len(end)?;
             (self.earlier_bytes, self.file_bytes) = (earlier_bytes, end);
             self.file = Some(file);
@@ -126,12 +124,7 @@ impl Writer {
             .open(self.dir.join(file_name(number)))?;
         let earlier_bytes = self.earlier_bytes + self.file_bytes;
         let mut start = Records::default();
-        start.add(
-            0,
-            Stream::Notice,
-            LineEnd::Continued,
-            &[&earlier_bytes.to_le_bytes()],
-        );
+        start.add(0, Stream::Notice, LineEnd::Continued, &[&earlier_bytes.to_le_bytes()]);
         file.write_all(&[MAGIC, start.as_bytes()].concat())?;
         if let Some(compressor) = &mut self.compressor
             && self.number > 0

@@ -43,11 +43,7 @@ pub(super) struct DetachedMount {
 
 impl DetachedMount {
     pub(super) fn new(mount: OwnedFd, leaf: Leaf) -> Self {
-        Self {
-            mount,
-            leaf,
-            pending: Vec::new(),
-        }
+        Self { mount, leaf, pending: Vec::new() }
     }
 
     pub(super) fn change(
@@ -73,10 +69,7 @@ impl DetachedMount {
 
 /// A change that adds these attributes.
 pub(super) fn adding(attributes: MountAttrFlags) -> MountAttributes {
-    MountAttributes {
-        set: u64::from(attributes.bits()),
-        ..MountAttributes::default()
-    }
+    MountAttributes { set: u64::from(attributes.bits()), ..MountAttributes::default() }
 }
 
 /// A change that write-protects a mount.
@@ -131,20 +124,13 @@ fn restrict(mount: &OwnedFd, added: u64) -> rustix::io::Result<()> {
 /// because a running container could hide a mount by renaming a directory.
 fn restrict_below(top: u64, added: u64) -> io::Result<()> {
     let table = std::fs::read("self/mountinfo")?;
-    let table: BTreeMap<_, _> = String::from_utf8_lossy(&table)
-        .lines()
-        .filter_map(parse_mount)
-        .collect();
+    let table: BTreeMap<_, _> =
+        String::from_utf8_lossy(&table).lines().filter_map(parse_mount).collect();
     let ancestors = |id: u64| -> Vec<u64> {
         let parent = |id: &u64| Some(table.get(id)?.0);
-        std::iter::successors(parent(&id), parent)
-            .take(table.len())
-            .collect()
+        std::iter::successors(parent(&id), parent).take(table.len()).collect()
     };
-    let below: Vec<_> = table
-        .iter()
-        .filter(|(id, _)| ancestors(**id).contains(&top))
-        .collect();
+    let below: Vec<_> = table.iter().filter(|(id, _)| ancestors(**id).contains(&top)).collect();
     for &(&id, (_, path)) in &below {
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let found = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
@@ -158,9 +144,7 @@ fn restrict_below(top: u64, added: u64) -> io::Result<()> {
         });
         if !is_covered {
             let path = path.display();
-            return Err(io::Error::other(format!(
-                "failed to write-protect the mount at {path}"
-            )));
+            return Err(io::Error::other(format!("failed to write-protect the mount at {path}")));
         }
     }
     Ok(())

@@ -98,10 +98,9 @@ fn make(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::Result<Ow
     let options = [("mode", "755"), ("size", size.as_str()), ("noswap", "")];
     let tmpfs = Fresh::new("tmpfs", attributes).with(&options);
     match tmpfs.labeled(label).make() {
-        Err(Errno::INVAL) => Fresh::new("ramfs", attributes)
-            .with(&options[..1])
-            .labeled(label)
-            .make(),
+        Err(Errno::INVAL) => {
+            Fresh::new("ramfs", attributes).with(&options[..1]).labeled(label).make()
+        }
         made => made,
     }
 }

@@ -21,10 +21,8 @@ use rustix::io::Errno;
 
 pub(super) use self::draft::fill_empty;
 
-const DIRECTORY: OFlags = OFlags::RDONLY
-    .union(OFlags::DIRECTORY)
-    .union(OFlags::NOFOLLOW)
-    .union(OFlags::CLOEXEC);
+const DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Maximum size of the names of all extended attributes of a file, and of a value (`XATTR_SIZE_MAX`).
 const XATTR_BYTES_MAX: usize = 64 << 10;
@@ -40,12 +38,7 @@ struct Level {
 
 impl Level {
     fn new(from: OwnedFd, to: OwnedFd, path: Vec<u8>) -> rustix::io::Result<Self> {
-        Ok(Self {
-            entries: Dir::read_from(&from)?,
-            from,
-            to,
-            path,
-        })
+        Ok(Self { entries: Dir::read_from(&from)?, from, to, path })
     }
 }
 
@@ -56,10 +49,7 @@ fn is_child(name: &CStr) -> bool {
 
 /// Copies the attributes and the content of `from` to the empty directory `to`.
 fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
-    let mut copy = Copy {
-        volume: to.try_clone()?,
-        links: BTreeMap::new(),
-    };
+    let mut copy = Copy { volume: to.try_clone()?, links: BTreeMap::new() };
     let mut levels = vec![Level::new(from.try_clone()?, to.try_clone()?, vec![])?];
     while let Some(level) = levels.last_mut() {
         match level.entries.read() {
@@ -105,13 +95,7 @@ impl Copy {
                 copy_owner_and_times(to, name, &stat)?;
             }
             FileType::Fifo => {
-                mknodat(
-                    to,
-                    name,
-                    FileType::Fifo,
-                    Mode::from_raw_mode(stat.st_mode),
-                    0,
-                )?;
+                mknodat(to, name, FileType::Fifo, Mode::from_raw_mode(stat.st_mode), 0)?;
                 copy_owner_and_times(to, name, &stat)?;
             }
             FileType::Socket

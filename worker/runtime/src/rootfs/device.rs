@@ -46,20 +46,12 @@ const DIRECTORIES: [&str; 2] = ["pts", "mqueue"];
 pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
     let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_STRICTATIME;
     let options = [("mode", "755"), ("size", "65536k")];
-    let dev = Fresh::new("tmpfs", attributes)
-        .with(&options)
-        .labeled(label)
-        .mount_on(root, "/dev")?;
+    let dev =
+        Fresh::new("tmpfs", attributes).with(&options).labeled(label).mount_on(root, "/dev")?;
     for (name, major, minor) in DEVICES.into_iter().filter(|_| !is_in_user_namespace()) {
         let make = || -> rustix::io::Result<()> {
             let mode = Mode::from_raw_mode(0o666);
-            mknodat(
-                &dev,
-                name,
-                FileType::CharacterDevice,
-                mode,
-                makedev(major, minor),
-            )?;
+            mknodat(&dev, name, FileType::CharacterDevice, mode, makedev(major, minor))?;
             // The umask has reduced the mode.
             chmodat(&dev, name, mode, AtFlags::empty())
         };
@@ -67,10 +59,7 @@ pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {
     }
     // Some kernels are built without it.
     let has_core = Path::new("/proc/kcore").exists();
-    for (name, target) in LINKS
-        .into_iter()
-        .filter(|(name, _)| *name != "core" || has_core)
-    {
+    for (name, target) in LINKS.into_iter().filter(|(name, _)| *name != "core" || has_core) {
         symlinkat(target, &dev, name).during(Step::Device, name)?;
     }
     for name in DIRECTORIES {
@@ -86,32 +75,21 @@ pub(super) fn open_for_binding(added: &[DeviceNode]) -> Result<Vec<(String, Owne
         return Ok(Vec::new());
     }
     let defaults = DEVICES.map(|(name, major, minor)| {
-        (
-            format!("/dev/{name}"),
-            FileType::CharacterDevice,
-            makedev(major, minor),
-        )
+        (format!("/dev/{name}"), FileType::CharacterDevice, makedev(major, minor))
     });
     let added = added.iter().map(|device| {
-        (
-            device.path.clone(),
-            file_type(device),
-            makedev(device.major, device.minor),
-        )
+        (device.path.clone(), file_type(device), makedev(device.major, device.minor))
     });
-    let opened = defaults
-        .into_iter()
-        .chain(added)
-        .map(|(target, kind, number)| {
-            let found = find(Path::new(&target), kind, number)
-                .or_else(|| find(Path::new("/dev"), kind, number));
-            let Some(source) = found else {
-                let reason = "a node in a user namespace can only use the devices in its own /dev";
-                return Err(RuntimeError::refuse(Step::Device, target, reason));
-            };
-            let mount = detached(rustix::fs::CWD, source).during(Step::Device, &target)?;
-            Ok((target, mount))
-        });
+    let opened = defaults.into_iter().chain(added).map(|(target, kind, number)| {
+        let found = find(Path::new(&target), kind, number)
+            .or_else(|| find(Path::new("/dev"), kind, number));
+        let Some(source) = found else {
+            let reason = "a node in a user namespace can only use the devices in its own /dev";
+            return Err(RuntimeError::refuse(Step::Device, target, reason));
+        };
+        let mount = detached(rustix::fs::CWD, source).during(Step::Device, &target)?;
+        Ok((target, mount))
+    });
     opened.collect()
 }
 
@@ -137,11 +115,7 @@ pub(super) fn add_all(
     bound: &[(String, OwnedFd)],
 ) -> Result<()> {
     if !is_in_user_namespace() {
-        return config
-            .spec
-            .devices
-            .iter()
-            .try_for_each(|device| add(root, device, config.ids));
+        return config.spec.devices.iter().try_for_each(|device| add(root, device, config.ids));
     }
     for (target, mount) in bound {
         attach(mount, root.mount_point(target, Leaf::File)?).during(Step::Device, target)?;

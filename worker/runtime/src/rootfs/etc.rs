@@ -33,10 +33,8 @@ pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
     if spec.docker_id.is_empty() {
         return;
     }
-    let (flags, mode) = (
-        OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC,
-        Mode::from_raw_mode(0o755),
-    );
+    let (flags, mode) =
+        (OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC, Mode::from_raw_mode(0o755));
     drop(rustix::fs::openat(root, ".dockerenv", flags, mode));
     if let Ok(etc) = root.ensure(Step::Mount, "/etc", Leaf::Directory) {
         let _ = rustix::fs::symlinkat("/proc/mounts", &etc, "mtab");
@@ -62,12 +60,8 @@ pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {
     for ((target, file), text) in FILES.into_iter().zip(texts) {
         let write = || -> std::io::Result<()> {
             let mut options = std::fs::OpenOptions::new();
-            let mut file = options
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o644)
-                .open(file)?;
+            let mut file =
+                options.write(true).create(true).truncate(true).mode(0o644).open(file)?;
             std::io::Write::write_all(&mut file, text.as_bytes())?;
             Ok(selinux::set_label(&file, config.file_label())?)
         };
@@ -82,10 +76,8 @@ fn hosts(base: String, spec: &RuntimeSpec, hostname: &str) -> String {
         text.push('\n');
     }
     // A container without an address resolves its own name to the loopback address.
-    let is_named = spec
-        .extra_hosts
-        .iter()
-        .any(|entry| entry.names.iter().any(|name| name == hostname));
+    let is_named =
+        spec.extra_hosts.iter().any(|entry| entry.names.iter().any(|name| name == hostname));
     if spec.network == Namespace::Own && !is_named {
         let _ = writeln!(text, "127.0.0.1\t{hostname}");
     }
@@ -105,11 +97,7 @@ fn without_loopback_servers(text: &str) -> String {
         };
         !address.is_ok_and(|address| address.is_loopback())
     };
-    let mut kept: String = text
-        .lines()
-        .filter(is_reachable)
-        .collect::<Vec<_>>()
-        .join("\n");
+    let mut kept: String = text.lines().filter(is_reachable).collect::<Vec<_>>().join("\n");
     if !kept.is_empty() {
         kept.push('\n');
     }
@@ -132,23 +120,12 @@ mod tests {
             ..RuntimeSpec::default()
         };
         let text = hosts(LOOPBACK_HOSTS.to_owned(), &own, "web");
-        assert!(
-            text.ends_with("127.0.0.1\tweb\n10.0.0.3\tdb database\n"),
-            "{text}"
-        );
-        let addressed = RuntimeSpec {
-            extra_hosts: vec![entry("fd00::5", &["web"])],
-            ..RuntimeSpec::default()
-        };
+        assert!(text.ends_with("127.0.0.1\tweb\n10.0.0.3\tdb database\n"), "{text}");
+        let addressed =
+            RuntimeSpec { extra_hosts: vec![entry("fd00::5", &["web"])], ..RuntimeSpec::default() };
         let text = hosts(LOOPBACK_HOSTS.to_owned(), &addressed, "web");
-        assert!(
-            text.ends_with("ff02::2\tip6-allrouters\nfd00::5\tweb\n"),
-            "{text}"
-        );
-        let host = RuntimeSpec {
-            network: Namespace::Host,
-            ..RuntimeSpec::default()
-        };
+        assert!(text.ends_with("ff02::2\tip6-allrouters\nfd00::5\tweb\n"), "{text}");
+        let host = RuntimeSpec { network: Namespace::Host, ..RuntimeSpec::default() };
         assert_eq!(hosts("1.2.3.4 x".to_owned(), &host, "web"), "1.2.3.4 x\n");
     }
 
@@ -159,15 +136,9 @@ mod tests {
             search: vec!["a".into(), "b".into()],
             options: vec!["ndots:0".into()],
         };
-        assert_eq!(
-            dns.to_string(),
-            "nameserver 127.0.0.11\nsearch a b\noptions ndots:0\n"
-        );
+        assert_eq!(dns.to_string(), "nameserver 127.0.0.11\nsearch a b\noptions ndots:0\n");
         let machine = "# c\nnameserver 127.0.0.53\nnameserver 9.9.9.9\nnameserver ::1\nsearch x\n";
-        assert_eq!(
-            without_loopback_servers(machine),
-            "# c\nnameserver 9.9.9.9\nsearch x\n"
-        );
+        assert_eq!(without_loopback_servers(machine), "# c\nnameserver 9.9.9.9\nsearch x\n");
         assert_eq!(without_loopback_servers(""), "");
     }
 }

@@ -132,20 +132,13 @@ impl Host {
         let _ = std::fs::write("/proc/self/attr/apparmor/exec", "exec unconfined");
         selinux::release_next_program();
         let texts = |texts: &[String]| -> std::result::Result<Vec<CString>, _> {
-            texts
-                .iter()
-                .map(|text| CString::new(text.as_str()))
-                .collect()
+            texts.iter().map(|text| CString::new(text.as_str())).collect()
         };
         let path = CString::new(hook.path.as_str());
         let (Ok(path), Ok(args), Ok(env)) = (path, texts(&hook.args), texts(&hook.env)) else {
             return RuntimeError::refuse(Step::Hook, &hook.path, "it contains a NUL byte");
         };
-        let args = if args.is_empty() {
-            vec![path.clone()]
-        } else {
-            args
-        };
+        let args = if args.is_empty() { vec![path.clone()] } else { args };
         RuntimeError::errno(Step::Hook, &hook.path, syscall::execve(&path, &args, &env))
     }
 }
@@ -154,10 +147,7 @@ impl Host {
 fn wait(pid: i32, seconds: u32) -> rustix::io::Result<Option<i32>> {
     let pid = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH)?;
     let process = pidfd_open(pid, PidfdFlags::empty())?;
-    let timeout = Timespec {
-        tv_sec: seconds.into(),
-        tv_nsec: 0,
-    };
+    let timeout = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
     let mut ended = [PollFd::new(&process, PollFlags::IN)];
     let is_ended = poll(&mut ended, Some(&timeout))? > 0;
     if !is_ended {

@@ -94,11 +94,7 @@ fn mounted<T: Send>(dir: &Path, mount: impl FnOnce() -> Result<T> + Send) -> Res
     match joined {
         Ok(Ok(mounted)) => mounted,
         Ok(Err(panic)) => std::panic::resume_unwind(panic),
-        Err(error) => Err(RuntimeError::refuse(
-            Step::Overlay,
-            "thread",
-            error.to_string(),
-        )),
+        Err(error) => Err(RuntimeError::refuse(Step::Overlay, "thread", error.to_string())),
     }
 }
 

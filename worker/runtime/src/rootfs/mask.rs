@@ -68,11 +68,7 @@ pub(super) fn write_protect(root: &ContainerRoot, paths: &[String]) -> Result<()
             continue;
         };
         let protect = || -> std::io::Result<()> {
-            let leaf = if is_directory(&at)? {
-                Leaf::Directory
-            } else {
-                Leaf::File
-            };
+            let leaf = if is_directory(&at)? { Leaf::Directory } else { Leaf::File };
             let mut copy = DetachedMount::new(detached_tree(&at)?, leaf);
             copy.change(write_protection(), Scope::Tree)?;
             copy.attach(&at)

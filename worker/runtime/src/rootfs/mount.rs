@@ -26,12 +26,7 @@ pub(super) struct Fresh<'a> {
 
 impl<'a> Fresh<'a> {
     pub(super) fn new(fs_type: &'a str, attributes: MountAttrFlags) -> Self {
-        Self {
-            fs_type,
-            options: &[],
-            attributes,
-            label: None,
-        }
+        Self { fs_type, options: &[], attributes, label: None }
     }
 
     pub(super) fn with(self, options: &'a [(&'a str, &'a str)]) -> Self {
@@ -89,11 +84,7 @@ pub(super) fn detached(
     dir: impl AsFd,
     path: impl rustix::path::Arg,
 ) -> rustix::io::Result<OwnedFd> {
-    open_tree(
-        dir,
-        path,
-        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC,
-    )
+    open_tree(dir, path, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC)
 }
 
 /// Clones the directory of a descriptor with all mounts below it.
@@ -132,37 +123,19 @@ pub(super) fn open(
             let made = made.during(Step::Mount, format!("tmpfs on {target}"))?;
             Ok(DetachedMount::new(made, Leaf::Directory))
         }
-        MountSource::Bind {
-            path,
-            propagation,
-            recursive,
-            writable_below,
-            relabel,
-        } => {
+        MountSource::Bind { path, propagation, recursive, writable_below, relabel } => {
             selinux::relabel(path, *relabel, labels)?;
             let mut source = open_bind(mount, path, *propagation, *recursive)?;
             if mount.readonly {
-                let scope = if *writable_below {
-                    Scope::Mount
-                } else {
-                    Scope::Tree
-                };
-                source
-                    .change(write_protection(), scope)
-                    .during(Step::Mount, target)?;
+                let scope = if *writable_below { Scope::Mount } else { Scope::Tree };
+                source.change(write_protection(), scope).during(Step::Mount, target)?;
             }
             Ok(source)
         }
-        MountSource::Filesystem {
-            fs_type,
-            source,
-            options,
-        } => {
+        MountSource::Filesystem { fs_type, source, options } => {
             let (attributes, options) = split_options(options, ids)?;
-            let mut pairs: Vec<(&str, &str)> = options
-                .iter()
-                .map(|one| one.split_once('=').unwrap_or((one, "")))
-                .collect();
+            let mut pairs: Vec<(&str, &str)> =
+                options.iter().map(|one| one.split_once('=').unwrap_or((one, ""))).collect();
             if !source.is_empty() {
                 pairs.push(("source", source));
             }
@@ -227,11 +200,7 @@ fn open_bind(
     }
     let source = open_tree(CWD, path, flags).during(Step::Mount, subject())?;
     let is_directory = is_directory(&source).during(Step::Mount, subject())?;
-    let leaf = if is_directory {
-        Leaf::Directory
-    } else {
-        Leaf::File
-    };
+    let leaf = if is_directory { Leaf::Directory } else { Leaf::File };
     let mut source = DetachedMount::new(source, leaf);
     let propagation = match propagation {
         Propagation::Private => Some(libc::MS_PRIVATE),
@@ -240,13 +209,8 @@ fn open_bind(
         Propagation::Shared => None,
     };
     if let Some(propagation) = propagation {
-        let attributes = MountAttributes {
-            propagation,
-            ..MountAttributes::default()
-        };
-        source
-            .change(attributes, Scope::Tree)
-            .during(Step::Mount, subject())?;
+        let attributes = MountAttributes { propagation, ..MountAttributes::default() };
+        source.change(attributes, Scope::Tree).during(Step::Mount, subject())?;
     } else if !is_shared(path).during(Step::Mount, subject())? {
         let reason = "the source is not on a shared mount";
         return Err(RuntimeError::refuse(Step::Mount, subject(), reason));
@@ -262,9 +226,7 @@ fn is_shared(path: &Path) -> std::io::Result<bool> {
     let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
     let id = id.unwrap_or_default().trim();
     let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let mount = mounts
-        .lines()
-        .find(|line| line.split(' ').next() == Some(id));
+    let mount = mounts.lines().find(|line| line.split(' ').next() == Some(id));
     Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
 }
 
@@ -274,9 +236,7 @@ pub(super) fn check_target(target: &str) -> Result<()> {
     if !target.starts_with('/') {
         return refuse("the target is not an absolute path");
     }
-    let mut parts = target
-        .split('/')
-        .filter(|part| !part.is_empty() && *part != ".");
+    let mut parts = target.split('/').filter(|part| !part.is_empty() && *part != ".");
     match parts.next() {
         None => refuse("cannot mount over the root directory"),
         Some("proc") => refuse("nothing can be mounted over /proc"),
@@ -298,13 +258,9 @@ pub(super) fn mount_cgroups(
     for view in views {
         let name = view.controllers.join(",");
         let controllers = view.controllers.clone();
-        let mount = view
-            .into_mount()
-            .during(Step::Mount, format!("{TARGET}/{name}"))?;
+        let mount = view.into_mount().during(Step::Mount, format!("{TARGET}/{name}"))?;
         let mut mount = DetachedMount::new(mount, Leaf::Directory);
-        mount
-            .change(attributes, Scope::Mount)
-            .during(Step::Mount, TARGET)?;
+        mount.change(attributes, Scope::Mount).during(Step::Mount, TARGET)?;
         mounts.push((name, controllers, mount));
     }
     // Version 2 has a single hierarchy, which is mounted on the directory itself.
@@ -338,11 +294,7 @@ fn restricted(readonly: bool) -> MountAttrFlags {
 }
 
 fn read_only(readonly: bool) -> MountAttrFlags {
-    if readonly {
-        MountAttrFlags::MOUNT_ATTR_RDONLY
-    } else {
-        MountAttrFlags::empty()
-    }
+    if readonly { MountAttrFlags::MOUNT_ATTR_RDONLY } else { MountAttrFlags::empty() }
 }
 
 #[cfg(test)]

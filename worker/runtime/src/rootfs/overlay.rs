@@ -102,11 +102,7 @@ fn mount_as(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Result<()>
     }
     if let Some(relative) = layers.iter().find(|layer| !layer.is_absolute()) {
         let reason = "the layer is not an absolute path";
-        return Err(RuntimeError::refuse(
-            Step::Overlay,
-            relative.display(),
-            reason,
-        ));
+        return Err(RuntimeError::refuse(Step::Overlay, relative.display(), reason));
     }
     // Older kernels log a warning for each unknown option, so it is not tried there.
     let release = rustix::system::uname();
@@ -149,13 +145,7 @@ fn mount_one_by_one(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Re
         fsconfig_create(&context)?;
         let flags = FsMountFlags::FSMOUNT_CLOEXEC;
         let mount = fsmount(&context, flags, MountAttrFlags::empty())?;
-        move_mount(
-            mount,
-            "",
-            CWD,
-            ROOTFS_DIR,
-            MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH,
-        )
+        move_mount(mount, "", CWD, ROOTFS_DIR, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
     };
     rest().during(Step::Overlay, describe(layers))
 }
@@ -164,27 +154,15 @@ fn mount_at_once(layers: &[PathBuf], upper: Upper, label: Option<&str>) -> Resul
     let mut open = Vec::new();
     let mut data = options(layers.iter().map(|layer| escape(layer)), upper, label);
     if data.len() > DATA_BYTES_MAX {
-        let short: Result<Vec<PathBuf>> = layers
-            .iter()
-            .map(|layer| short_path(layer, 0, &mut open))
-            .collect();
+        let short: Result<Vec<PathBuf>> =
+            layers.iter().map(|layer| short_path(layer, 0, &mut open)).collect();
         data = options(short?.iter().map(|layer| escape(layer)), upper, label);
     }
     let data = CString::new(data).map_err(|_| {
-        RuntimeError::refuse(
-            Step::Overlay,
-            describe(layers),
-            "a path contains a NUL byte",
-        )
+        RuntimeError::refuse(Step::Overlay, describe(layers), "a path contains a NUL byte")
     })?;
-    mount_with_data(
-        "overlay",
-        ROOTFS_DIR,
-        "overlay",
-        MountFlags::empty(),
-        data.as_c_str(),
-    )
-    .during(Step::Overlay, describe(layers))
+    mount_with_data("overlay", ROOTFS_DIR, "overlay", MountFlags::empty(), data.as_c_str())
+        .during(Step::Overlay, describe(layers))
 }
 
 fn options(layers: impl Iterator<Item = Vec<u8>>, upper: Upper, label: Option<&str>) -> Vec<u8> {
@@ -264,10 +242,7 @@ mod tests {
             data(Upper::Volatile, None),
             b"volatile,upperdir=upper,workdir=work,lowerdir=/a:/b"
         );
-        assert_eq!(
-            data(Upper::Durable, None),
-            b"upperdir=upper,workdir=work,lowerdir=/a:/b"
-        );
+        assert_eq!(data(Upper::Durable, None), b"upperdir=upper,workdir=work,lowerdir=/a:/b");
         assert_eq!(data(Upper::None, None), b"lowerdir=/a:/b");
         let labeled = b"context=\"u:r:t:s0:c1,c2\",lowerdir=/a:/b";
         assert_eq!(data(Upper::None, Some("u:r:t:s0:c1,c2")), labeled);
@@ -287,11 +262,8 @@ mod tests {
         let work = move || -> Result<String> {
             let dir = tempfile::tempdir().during(Step::Overlay, "test")?;
             crate::syscall::unshare_thread_mounts().during(Step::Overlay, "test")?;
-            mount_change(
-                "/",
-                MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
-            )
-            .during(Step::Overlay, "test")?;
+            mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC)
+                .during(Step::Overlay, "test")?;
             rustix::process::chdir(dir.path()).during(Step::Overlay, "test")?;
             for name in [UPPER_DIR, WORK_DIR, ROOTFS_DIR] {
                 std::fs::create_dir(name).during(Step::Overlay, name)?;

@@ -34,8 +34,7 @@ impl Terminal {
     ) -> Result<Self> {
         let terminal = Self::open(pts).during(Step::Stdio, "terminal")?;
         if let Some(size) = size {
-            size.set(&terminal.controller)
-                .during(Step::Stdio, "terminal")?;
+            size.set(&terminal.controller).during(Step::Stdio, "terminal")?;
         }
         let console = root.ensure(Step::Stdio, "/dev/console", Leaf::File)?;
         let mount = || attach(detached_tree(&terminal.device)?, &console);

@@ -26,10 +26,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 /// Time limit for mounting a file system. The server of a network file system may not respond.
-const MOUNT_MAX: Timespec = Timespec {
-    tv_sec: 60,
-    tv_nsec: 0,
-};
+const MOUNT_MAX: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 
 /// A volume that is ready to be attached.
 pub(super) struct OpenVolume<'a> {
@@ -51,9 +48,7 @@ impl<'a> OpenVolume<'a> {
                 propagation: libc::MS_PRIVATE,
                 ..write_protection()
             };
-            mount
-                .change(attributes, Scope::Tree)
-                .during(Step::Mount, target)?;
+            mount.change(attributes, Scope::Tree).during(Step::Mount, target)?;
         }
         Ok((target, mount))
     }
@@ -118,9 +113,7 @@ fn make(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
     if !file_system.device.is_empty() {
         options.push(("source", &file_system.device));
     }
-    Fresh::new(&file_system.fs_type, attributes)
-        .with(&options)
-        .make()
+    Fresh::new(&file_system.fs_type, attributes).with(&options).make()
 }
 
 /// Separates the options that apply to any mount from those of the file system.
@@ -173,10 +166,7 @@ pub(super) fn open<'a>(
                 })?
             }
             VolumeData::Image(layers) => match layers.as_slice() {
-                [only] => part(
-                    &ContainerRoot::at(only).during(Step::Mount, target)?,
-                    volume,
-                )?,
+                [only] => part(&ContainerRoot::at(only).during(Step::Mount, target)?, volume)?,
                 layers => {
                     overlay::mount_read_only(layers)?;
                     aside(volume, || Ok(()))?
@@ -189,10 +179,7 @@ pub(super) fn open<'a>(
             })?,
         };
         if let Some(namespace) = namespace
-            && matches!(
-                volume.data,
-                VolumeData::Directory(_) | VolumeData::FileSystem(_)
-            )
+            && matches!(volume.data, VolumeData::Directory(_) | VolumeData::FileSystem(_))
         {
             let mapped = namespace.map_owners_if_supported(&mount);
             mapped.during(Step::Mount, format!("owners of {target}"))?;
@@ -258,10 +245,8 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
         if volume.spec.copy && volume.leaf == Leaf::Directory {
             match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
                 Ok(files) if is_mount_point(root, &files) => {}
-                Ok(files) => fill_empty(&files, &volume.mount, volume.is_external).during(
-                    Step::Mount,
-                    format!("copy {target} of the image to its volume"),
-                )?,
+                Ok(files) => fill_empty(&files, &volume.mount, volume.is_external)
+                    .during(Step::Mount, format!("copy {target} of the image to its volume"))?,
                 Err(Errno::NOENT | Errno::NOTDIR) => {}
                 Err(errno) => return Err(RuntimeError::errno(Step::Mount, target, errno)),
             }
@@ -307,11 +292,7 @@ mod tests {
                 &[("addr", "10.0.0.1"), ("nolock", ""), ("vers", "4.2")],
             ),
         ] {
-            assert_eq!(
-                split_options(options),
-                (attributes, others.to_vec()),
-                "{options}"
-            );
+            assert_eq!(split_options(options), (attributes, others.to_vec()), "{options}");
         }
     }
 }

@@ -50,9 +50,7 @@ fn compile_for(architectures: &[Architecture], capabilities: CapabilitySet) -> V
     let search = |(architecture, number_of): &Architecture| {
         let mut search = Vec::with_capacity(256);
         let ranges = ranges(*number_of, capabilities);
-        search_into(&mut search, &ranges, &|program, action| {
-            answer_into(program, *action)
-        });
+        search_into(&mut search, &ranges, &|program, action| answer_into(program, *action));
         (*architecture, search)
     };
     combine(architectures.iter().map(search).collect())
@@ -85,10 +83,7 @@ pub(crate) fn check(program: &[Instruction]) {
             _ => [instruction.jump_true.into(), instruction.jump_false.into()],
         };
         let is_inside = targets.iter().all(|target| at + 1 + target < program.len());
-        assert!(
-            is_inside || instruction.code == RETURN,
-            "instruction {at} jumps behind the end"
-        );
+        assert!(is_inside || instruction.code == RETURN, "instruction {at} jumps behind the end");
     }
     assert_eq!(program.last().map(|last| last.code), Some(RETURN));
 }
@@ -113,14 +108,7 @@ fn ranges(number_of: fn(&SystemCall) -> u32, capabilities: CapabilitySet) -> Vec
     for (number, action) in calls {
         if number > next {
             // Numbers between known calls belong to removed or unimplemented calls.
-            push(
-                next,
-                if number < ARM_PRIVATE {
-                    REFUSED
-                } else {
-                    UNKNOWN
-                },
-            );
+            push(next, if number < ARM_PRIVATE { REFUSED } else { UNKNOWN });
         }
         push(number, action);
         next = number + 1;
@@ -192,21 +180,11 @@ fn find_first_argument(program: &mut Vec<Instruction>, values: &[u32]) {
 }
 
 pub(super) const fn load(offset: u32) -> Instruction {
-    Instruction {
-        code: LOAD,
-        jump_true: 0,
-        jump_false: 0,
-        operand: offset,
-    }
+    Instruction { code: LOAD, jump_true: 0, jump_false: 0, operand: offset }
 }
 
 pub(super) const fn jump(code: u16, operand: u32, jump_true: u8, jump_false: u8) -> Instruction {
-    Instruction {
-        code,
-        jump_true,
-        jump_false,
-        operand,
-    }
+    Instruction { code, jump_true, jump_false, operand }
 }
 
 #[cfg(test)]

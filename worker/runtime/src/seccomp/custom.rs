@@ -47,15 +47,8 @@ pub(crate) fn compile(
     capabilities: CapabilitySet,
 ) -> Result<Vec<Instruction>> {
     let mut rules: HashMap<&str, Vec<&SeccompRule>> = HashMap::new();
-    for rule in profile
-        .syscalls
-        .iter()
-        .filter(|rule| applies(rule, capabilities))
-    {
-        let names = rule
-            .names
-            .iter()
-            .chain((!rule.name.is_empty()).then_some(&rule.name));
+    for rule in profile.syscalls.iter().filter(|rule| applies(rule, capabilities)) {
+        let names = rule.names.iter().chain((!rule.name.is_empty()).then_some(&rule.name));
         for name in names {
             rules.entry(name).or_default().push(rule);
         }
@@ -66,10 +59,7 @@ pub(crate) fn compile(
         SeccompAction::Errno => ERRNO | libc::ENOSYS as u32,
         _ => otherwise,
     };
-    let default = |otherwise| Answer {
-        conditional: Vec::new(),
-        otherwise,
-    };
+    let default = |otherwise| Answer { conditional: Vec::new(), otherwise };
     let mut searches = Vec::new();
     for (index, (architecture, number_of)) in ARCHITECTURES.iter().enumerate() {
         if index > 0 && !has_compatibility(profile) {
@@ -80,9 +70,7 @@ pub(crate) fn compile(
             None => default(otherwise),
         };
         let calls = SYSTEM_CALLS.iter().filter(|call| number_of(call) != NONE);
-        let mut calls: Vec<_> = calls
-            .map(|call| (number_of(call), answer(call.name)))
-            .collect();
+        let mut calls: Vec<_> = calls.map(|call| (number_of(call), answer(call.name))).collect();
         calls.sort_unstable_by_key(|(number, _)| *number);
         let mut ranges = vec![(0, default(otherwise))];
         let mut next = 0;
@@ -135,19 +123,11 @@ fn has_compatibility(profile: &SeccompProfile) -> bool {
 
 fn applies(rule: &SeccompRule, capabilities: CapabilitySet) -> bool {
     let has = |name: &String| capability::holds(capabilities, name);
-    let SeccompFilter {
-        caps,
-        arches,
-        min_kernel,
-    } = &rule.excludes;
+    let SeccompFilter { caps, arches, min_kernel } = &rule.excludes;
     let is_excluded = caps.iter().any(has)
         || arches.iter().any(|name| is_own_architecture(name))
         || (!min_kernel.is_empty() && is_kernel_since(min_kernel));
-    let SeccompFilter {
-        caps,
-        arches,
-        min_kernel,
-    } = &rule.includes;
+    let SeccompFilter { caps, arches, min_kernel } = &rule.includes;
     !is_excluded
         && caps.iter().all(has)
         && (arches.is_empty() || arches.iter().any(|name| is_own_architecture(name)))
@@ -155,18 +135,11 @@ fn applies(rule: &SeccompRule, capabilities: CapabilitySet) -> bool {
 }
 
 fn is_own_architecture(name: &str) -> bool {
-    name == if cfg!(target_arch = "aarch64") {
-        "arm64"
-    } else {
-        "amd64"
-    }
+    name == if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }
 }
 
 fn is_kernel_since(version: &str) -> bool {
-    let release = rustix::system::uname()
-        .release()
-        .to_string_lossy()
-        .into_owned();
+    let release = rustix::system::uname().release().to_string_lossy().into_owned();
     let numbers = |text: &str| -> Vec<u32> {
         let parts = text.split(|c: char| !c.is_ascii_digit()).take(2);
         parts.map(|part| part.parse().unwrap_or(0)).collect()
@@ -188,10 +161,7 @@ fn response(action: SeccompAction, errno: Option<u16>) -> u32 {
 }
 
 fn answer(rules: &[&SeccompRule], otherwise: u32) -> Answer {
-    let mut answer = Answer {
-        conditional: Vec::new(),
-        otherwise,
-    };
+    let mut answer = Answer { conditional: Vec::new(), otherwise };
     for rule in rules {
         let response = response(rule.action, rule.errno_ret);
         if rule.args.is_empty() {
@@ -244,18 +214,12 @@ fn condition_into(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
     // The upper halves decide unless they are equal. Two instructions compare the lower halves.
     let is_equal = jump(JUMP_EQUAL, high, 0, MISMATCH);
     let compared: &[Instruction] = match condition.op {
-        SeccompOperator::Equal => &[
-            load_high,
-            is_equal,
-            load_low,
-            jump(JUMP_EQUAL, low, 0, MISMATCH),
-        ],
-        SeccompOperator::NotEqual => &[
-            load_high,
-            jump(JUMP_EQUAL, high, 0, 2),
-            load_low,
-            jump(JUMP_EQUAL, low, MISMATCH, 0),
-        ],
+        SeccompOperator::Equal => {
+            &[load_high, is_equal, load_low, jump(JUMP_EQUAL, low, 0, MISMATCH)]
+        }
+        SeccompOperator::NotEqual => {
+            &[load_high, jump(JUMP_EQUAL, high, 0, 2), load_low, jump(JUMP_EQUAL, low, MISMATCH, 0)]
+        }
         SeccompOperator::GreaterOrEqual | SeccompOperator::Greater => {
             let code = match condition.op {
                 SeccompOperator::Greater => JUMP_GREATER,

@@ -32,14 +32,7 @@ const fn row(
     aarch64: u32,
     arm: u32,
 ) -> SystemCall {
-    SystemCall {
-        name,
-        class,
-        x86_64,
-        i386,
-        aarch64,
-        arm,
-    }
+    SystemCall { name, class, x86_64, i386, aarch64, arm }
 }
 
 const FREE: Class = Class::Free;

@@ -40,19 +40,14 @@ impl Label {
 
     fn with_level(&self, level: &str) -> Self {
         let level = self.level.is_some().then(|| level.to_owned());
-        Self {
-            level,
-            ..self.clone()
-        }
+        Self { level, ..self.clone() }
     }
 }
 
 impl std::fmt::Display for Label {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}:{}", self.user, self.role, self.kind)?;
-        self.level
-            .as_ref()
-            .map_or(Ok(()), |level| write!(f, ":{level}"))
+        self.level.as_ref().map_or(Ok(()), |level| write!(f, ":{level}"))
     }
 }
 
@@ -73,9 +68,7 @@ impl Policy {
         let config = std::fs::read_to_string("/etc/selinux/config").unwrap_or_default();
         let files = [
             PathBuf::from("/usr/share/containers/selinux/contexts"),
-            Path::new("/etc/selinux")
-                .join(policy_name(&config))
-                .join("contexts/lxc_contexts"),
+            Path::new("/etc/selinux").join(policy_name(&config)).join("contexts/lxc_contexts"),
         ];
         let contexts = files.iter().find_map(|it| std::fs::read_to_string(it).ok());
         let policy = contexts.and_then(|contexts| Self::parse(&contexts));
@@ -117,12 +110,7 @@ impl Policy {
     ) -> SelinuxLabels {
         let (shared, layers) = (self.files.to_string(), self.read_only.to_string());
         if context.disable {
-            return SelinuxLabels {
-                process: None,
-                files: shared.clone(),
-                shared,
-                layers,
-            };
+            return SelinuxLabels { process: None, files: shared.clone(), shared, layers };
         }
         let level = match context.level.as_str() {
             "" => own_level(id, used),
@@ -211,11 +199,7 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
             layers: "system_u:object_r:container_ro_file_t:s0".to_owned(),
         };
         assert_eq!(first, expected);
-        assert_ne!(
-            labels(&default, &[level]),
-            first,
-            "another one has this level"
-        );
+        assert_ne!(labels(&default, &[level]), first, "another one has this level");
 
         let own = SelinuxContext {
             user: "u".to_owned(),
@@ -227,10 +211,7 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
         let own = labels(&own, &[]);
         assert_eq!(own.process.as_deref(), Some("u:r:t:s0:c1,c2"));
         assert_eq!(own.files, "system_u:object_r:container_file_t:s0:c1,c2");
-        let disabled = SelinuxContext {
-            disable: true,
-            ..default
-        };
+        let disabled = SelinuxContext { disable: true, ..default };
         assert_eq!(labels(&disabled, &[]).process, None);
     }
 
@@ -239,10 +220,7 @@ ro_file="system_u:object_r:container_ro_file_t:s0""#;
         let without_levels = CONTEXTS.replace(":s0", "");
         let policy = Policy::parse(&without_levels).unwrap();
         let labels = policy.labels("a", &SelinuxContext::default(), &BTreeSet::new());
-        assert_eq!(
-            labels.process.as_deref(),
-            Some("system_u:system_r:container_t")
-        );
+        assert_eq!(labels.process.as_deref(), Some("system_u:system_r:container_t"));
         assert_eq!(Policy::parse("process = \"\"\nfile = \"a:b:c\""), None);
         assert_eq!(Policy::parse(""), None);
         let config = "# SELINUXTYPE= comment\nSELINUX=enforcing\nSELINUXTYPE=default\n";

@@ -188,10 +188,7 @@ impl OutputCopy {
 
 /// Whether the other end of a socket is open. Nothing is ever sent to this one.
 fn is_open(socket: &OwnedFd) -> bool {
-    let no_wait = rustix::event::Timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
+    let no_wait = rustix::event::Timespec { tv_sec: 0, tv_nsec: 0 };
     let mut closed = [PollFd::new(socket, PollFlags::IN)];
     poll(&mut closed, Some(&no_wait)).is_ok_and(|count| count == 0)
 }

@@ -82,16 +82,14 @@ impl Clients {
 
     pub(super) fn read(&mut self) -> Vec<ClientRequest> {
         let mut requests = Vec::new();
-        self.clients
-            .retain_mut(|client| client.read(&mut requests).is_ok());
+        self.clients.retain_mut(|client| client.read(&mut requests).is_ok());
         requests
     }
 
     /// Sends a response. A client that does not read is disconnected.
     pub(super) fn response(&mut self, id: u64, reply: &Reply) {
         let line = line(reply);
-        self.clients
-            .retain_mut(|client| client.id != id || client.stream.write_all(&line).is_ok());
+        self.clients.retain_mut(|client| client.id != id || client.stream.write_all(&line).is_ok());
     }
 
     /// Registers a client that waits for the container's exit.
@@ -136,10 +134,7 @@ impl Client {
             None => return state,
         };
         let lines = std::mem::replace(&mut self.begun, rest);
-        for line in lines
-            .split(|byte| *byte == b'\n')
-            .filter(|line| !line.is_empty())
-        {
+        for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             requests.push(ClientRequest {
                 client: self.id,
                 request: serde_json::from_slice(line)?,

@@ -68,10 +68,7 @@ impl Execs {
         timeout_ms: u64,
     ) -> Result<()> {
         self.check_limit(false, EXECS_MAX)?;
-        let program = ExecSpec {
-            args,
-            ..ExecSpec::default()
-        };
+        let program = ExecSpec { args, ..ExecSpec::default() };
         let (pipe, streams) = discarding_streams()?;
         let exec = container.enter(client, &program, streams)?;
         self.0.push(Exec {
@@ -100,11 +97,7 @@ impl Execs {
             }
         };
         let exec = container.enter(client, program, streams)?;
-        self.0.push(Exec {
-            is_spawned: true,
-            pipe,
-            ..exec
-        });
+        self.0.push(Exec { is_spawned: true, pipe, ..exec });
         Ok(())
     }
 
@@ -129,9 +122,7 @@ impl Execs {
 
     /// Sends a signal to the program of a client.
     pub(super) fn signal(&mut self, client: u64, signal: i32) -> Result<()> {
-        self.spawned_by(client)?
-            .signal(signal)
-            .during(Step::Signal, signal)
+        self.spawned_by(client)?.signal(signal).during(Step::Signal, signal)
     }
 
     /// Lets a program continue without its client. Its terminal is read until it ends.
@@ -202,9 +193,7 @@ impl Execs {
             Some(fault) if exec.is_spawned => Reply::Failed { fault },
             None if exec.is_spawned && !exec.has_program => {
                 let reason = "it exited before it was ready, possibly because it ran out of memory";
-                Reply::Failed {
-                    fault: RuntimeError::refuse(Step::Clone, "exec process", reason),
-                }
+                Reply::Failed { fault: RuntimeError::refuse(Step::Clone, "exec process", reason) }
             }
             fault => {
                 let output = String::from_utf8_lossy(&exec.output);
@@ -241,13 +230,9 @@ impl RunningContainer<'_> {
 
     /// Starts a process that enters the container and executes the program.
     fn enter(&self, client: u64, program: &ExecSpec, streams: Streams) -> Result<Exec> {
-        let (channel, theirs) = socketpair(
-            AddressFamily::UNIX,
-            SocketType::SEQPACKET,
-            SocketFlags::CLOEXEC,
-            None,
-        )
-        .during(Step::Shim, "channel")?;
+        let (channel, theirs) =
+            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
+                .during(Step::Shim, "channel")?;
         let join = EnterContainer {
             config: self.config,
             program,
@@ -286,11 +271,7 @@ impl RunningContainer<'_> {
 fn discarding_streams() -> Result<(OwnedFd, Streams)> {
     let (pipe, output) = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
     rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "pipe")?;
-    let streams = Streams {
-        input: None,
-        output,
-        errors: None,
-    };
+    let streams = Streams { input: None, output, errors: None };
     Ok((pipe, streams))
 }
 
@@ -305,11 +286,7 @@ fn client_streams(program: &ExecSpec, descriptors: Vec<OwnedFd>) -> Result<Optio
     };
     match output {
         None if program.terminal.is_none() => Ok(None),
-        Some(output) if count == expected => Ok(Some(Streams {
-            input,
-            output,
-            errors,
-        })),
+        Some(output) if count == expected => Ok(Some(Streams { input, output, errors })),
         Some(_) | None => {
             let reason = format!("{count} descriptors instead of {expected}");
             Err(RuntimeError::refuse(Step::Stdio, "exec process", reason))
@@ -428,13 +405,9 @@ mod tests {
     /// whose program does not exist would pass.
     #[test]
     fn error_can_arrive_before_the_pid() {
-        let (channel, theirs) = socketpair(
-            AddressFamily::UNIX,
-            SocketType::SEQPACKET,
-            SocketFlags::CLOEXEC,
-            None,
-        )
-        .unwrap();
+        let (channel, theirs) =
+            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
+                .unwrap();
         let mut program = std::process::Command::new("true").spawn().unwrap();
         let pid = i32::try_from(program.id()).unwrap();
         let fault = RuntimeError::errno(Step::Exec, "/missing", Errno::NOENT);

@@ -55,22 +55,9 @@ pub(super) fn launch(config: &ShimConfig, private: &ContainerSecrets) -> Result<
     let (parent, id) = (&config.cgroup_parent, &config.id);
     let cgroup = Cgroup::create(&hierarchies, parent, id, &config.spec.resources)?;
     match launch_in(config, private, &hierarchies, &cgroup) {
-        Ok(Parts {
-            pid,
-            channel,
-            stdin,
-            stdout,
-            stderr,
-            listener,
-        }) => Ok(Launched {
-            pid,
-            cgroup,
-            channel,
-            stdin,
-            stdout,
-            stderr,
-            listener,
-        }),
+        Ok(Parts { pid, channel, stdin, stdout, stderr, listener }) => {
+            Ok(Launched { pid, cgroup, channel, stdin, stdout, stderr, listener })
+        }
         Err(fault) => {
             // The first error is the relevant one; the daemon cleans up the rest.
             let _ = cgroup.kill();
@@ -99,21 +86,13 @@ fn launch_in(
     let stderr = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
     let file_systems = rootfs::mount_file_systems(&config.spec.volumes)?;
     let keeps_input = config.spec.open_stdin && !config.spec.tty;
-    let stdin = keeps_input
-        .then(|| pipe_with(PipeFlags::CLOEXEC))
-        .transpose();
+    let stdin = keeps_input.then(|| pipe_with(PipeFlags::CLOEXEC)).transpose();
     let (their_stdin, stdin) = stdin.during(Step::Stdio, "pipe")?.unzip();
-    let (channel, theirs) = socketpair(
-        AddressFamily::UNIX,
-        SocketType::SEQPACKET,
-        SocketFlags::CLOEXEC,
-        None,
-    )
-    .during(Step::Shim, "channel")?;
+    let (channel, theirs) =
+        socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
+            .during(Step::Shim, "channel")?;
     let has_network = config.spec.network == Namespace::Own;
-    let user_namespace = config
-        .ids
-        .map(|ids| UserNamespace::create(ids, has_network));
+    let user_namespace = config.ids.map(|ids| UserNamespace::create(ids, has_network));
     let user_namespace = user_namespace.transpose()?;
     let flags = new_namespaces(&config.spec, user_namespace.is_some());
     let clone = || syscall::clone3(flags, cgroup.initial_cgroup());
@@ -214,10 +193,7 @@ fn wait_ready(channel: &OwnedFd, pid: i32) -> Result<Option<OwnedFd>> {
 pub(super) fn read_available_message(
     channel: &OwnedFd,
 ) -> Option<rustix::io::Result<Option<Message>>> {
-    let no_wait = Timespec {
-        tv_sec: 0,
-        tv_nsec: 0,
-    };
+    let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
     let mut ready = [PollFd::new(channel, PollFlags::IN)];
     let is_ready = poll(&mut ready, Some(&no_wait)).is_ok_and(|count| count > 0);
     is_ready.then(|| read_message(channel))
@@ -239,9 +215,7 @@ fn receive_message(
         let errno = match fd_socket::receive(channel, &mut bytes, descriptors) {
             Ok(0) => return Ok(None),
             Ok(count) => {
-                return serde_json::from_slice(&bytes[..count])
-                    .map(Some)
-                    .or(Err(Errno::PROTO));
+                return serde_json::from_slice(&bytes[..count]).map(Some).or(Err(Errno::PROTO));
             }
             Err(error) => Errno::from_io_error(&error).unwrap_or(Errno::IO),
         };
@@ -261,19 +235,13 @@ fn publish(pid: i32) -> Result<UnixListener> {
     let here = Path::new(".");
     let own = rustix::process::getpid().as_raw_pid();
     let process = |pid: i32| Process::of_pid(pid).during(Step::Shim, format!("process {pid}"));
-    let state = ContainerProcesses {
-        protocol: PROTOCOL,
-        shim: process(own)?,
-        init: process(pid)?,
-    };
+    let state = ContainerProcesses { protocol: PROTOCOL, shim: process(own)?, init: process(pid)? };
     state::write(here, STATE_FILE, &state)?;
     let before = umask(rustix::fs::Mode::from_raw_mode(0o177));
     let listener = UnixListener::bind(SOCKET_FILE).during(Step::Shim, SOCKET_FILE);
     umask(before);
     let listener = listener?;
-    listener
-        .set_nonblocking(true)
-        .during(Step::Shim, SOCKET_FILE)?;
+    listener.set_nonblocking(true).during(Step::Shim, SOCKET_FILE)?;
     // A daemon that considered this shim dead has already recorded an exit status.
     if here.join(EXIT_FILE).exists() {
         return Err(RuntimeError::refuse(
@@ -296,12 +264,8 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
             .and_then(|()| std::os::unix::fs::symlink(&named, ETC_DIR))
             .during(Step::Shim, ETC_DIR)?;
     }
-    for (name, mode) in [
-        (WORK_DIR, 0o700),
-        (ROOTFS_DIR, 0o700),
-        (ETC_DIR, 0o755),
-        (LOG_DIR, 0o700),
-    ] {
+    for (name, mode) in [(WORK_DIR, 0o700), (ROOTFS_DIR, 0o700), (ETC_DIR, 0o755), (LOG_DIR, 0o700)]
+    {
         let made = std::fs::DirBuilder::new().mode(mode).create(name);
         match made {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
@@ -335,10 +299,7 @@ pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
     // of the image.
     if let Some(layer) = config.spec.layers.first() {
         let image = std::fs::metadata(layer).during(Step::Overlay, layer.display())?;
-        let (uid, gid) = (
-            host_id(config.ids, image.uid())?,
-            host_id(config.ids, image.gid())?,
-        );
+        let (uid, gid) = (host_id(config.ids, image.uid())?, host_id(config.ids, image.gid())?);
         let mode = std::fs::Permissions::from_mode(image.mode() & 0o7777);
         std::os::unix::fs::chown(&new, Some(uid), Some(gid))
             .and_then(|()| std::fs::set_permissions(&new, mode))

@@ -29,11 +29,7 @@ pub(super) struct Buffers {
 impl Output {
     pub(super) fn new(pipe: OwnedFd, stream: Stream) -> rustix::io::Result<Self> {
         rustix::io::ioctl_fionbio(&pipe, true)?;
-        Ok(Self {
-            pipe: Some(pipe),
-            splitter: LineSplitter::new(stream),
-            is_large: false,
-        })
+        Ok(Self { pipe: Some(pipe), splitter: LineSplitter::new(stream), is_large: false })
     }
 
     pub(super) fn pipe(&self) -> Option<BorrowedFd<'_>> {

@@ -57,15 +57,7 @@ struct Supervisor {
 
 /// Supervises a created container. Returns after it has exited and only its directory is left.
 pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
-    let Launched {
-        pid,
-        cgroup,
-        channel,
-        stdin,
-        stdout,
-        stderr,
-        listener,
-    } = launched;
+    let Launched { pid, cgroup, channel, stdin, stdout, stderr, listener } = launched;
     let log = OutputLog::open(PathBuf::from(LOG_DIR), &config.spec.log, pid);
     let output = |pipe, stream| Output::new(pipe, stream).during(Step::Stdio, "pipes");
     let mut supervisor = Supervisor {
@@ -81,10 +73,7 @@ pub(super) fn supervise(launched: Launched, config: ShimConfig) -> Result<()> {
         execs: Execs::default(),
         attached: AttachedClients::default(),
         stdin,
-        outputs: [
-            output(stdout, Stream::Stdout)?,
-            output(stderr, Stream::Stderr)?,
-        ],
+        outputs: [output(stdout, Stream::Stdout)?, output(stderr, Stream::Stderr)?],
         buffers: Buffers::default(),
         log: log.during(Step::Shim, "logs")?,
         fault: None,
@@ -156,10 +145,8 @@ impl Supervisor {
         // The socket is only relevant while the program is being executed.
         watched.extend(self.channel.iter().map(|channel| channel.as_fd()));
         watched.extend(self.clients.streams());
-        let mut watched: Vec<_> = watched
-            .into_iter()
-            .map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN))
-            .collect();
+        let mut watched: Vec<_> =
+            watched.into_iter().map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
         watched.extend(self.log.event());
         watched.extend(self.attached.events());
         let deadlines_ms = [
@@ -205,11 +192,7 @@ impl Supervisor {
     }
 
     fn serve(&mut self, request: ClientRequest) {
-        let ClientRequest {
-            client,
-            request,
-            descriptors,
-        } = request;
+        let ClientRequest { client, request, descriptors } = request;
         let reply = match request {
             Request::Start => match self.start() {
                 Ok(()) => return self.starters.push(client),
@@ -237,17 +220,12 @@ impl Supervisor {
             Request::SignalSpawned { signal } => done(self.execs.signal(client, signal)),
             Request::Detach => done(self.execs.detach(client, descriptors.into_iter().next())),
             Request::Attach { has_input } => match self.attach(client, has_input, descriptors) {
-                Ok(()) => Reply::Attached {
-                    at_ns: syscall::now_ns(),
-                },
+                Ok(()) => Reply::Attached { at_ns: syscall::now_ns() },
                 Err(fault) => Reply::Failed { fault },
             },
             Request::State => {
                 self.hold.look(syscall::monotonic_ms());
-                Reply::State {
-                    phase: self.phase,
-                    pid: self.pid,
-                }
+                Reply::State { phase: self.phase, pid: self.pid }
             }
             Request::Wait => return self.clients.wait(client),
             Request::Unknown => Reply::Failed {
@@ -287,11 +265,8 @@ impl Supervisor {
             return Err(RuntimeError::refuse(Step::Exec, "exec process", reason));
         }
         self.trim_at_ms = Some(syscall::monotonic_ms() + TRIM_AFTER_MS);
-        let container = RunningContainer {
-            config: &self.config,
-            init: self.pid,
-            cgroup: &self.cgroup,
-        };
+        let container =
+            RunningContainer { config: &self.config, init: self.pid, cgroup: &self.cgroup };
         start(&mut self.execs, &container)
     }
 
@@ -341,8 +316,7 @@ impl Supervisor {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid.as_raw_pid() == self.pid => return Some(status),
                 Ok(Some((pid, status))) => {
-                    self.execs
-                        .ended(pid.as_raw_pid(), status, &mut self.clients);
+                    self.execs.ended(pid.as_raw_pid(), status, &mut self.clients);
                 }
                 Ok(None) | Err(_) => return None,
             }
@@ -369,9 +343,7 @@ impl Supervisor {
         let written = state::write_first(Path::new("."), EXIT_FILE, &status);
         for client in std::mem::take(&mut self.starters) {
             let reply = match &status.error {
-                Some(fault) => Reply::Failed {
-                    fault: fault.clone(),
-                },
+                Some(fault) => Reply::Failed { fault: fault.clone() },
                 // The program ran, even if only briefly.
                 None => Reply::Done { pid: None },
             };

@@ -41,10 +41,7 @@ impl ExecSpec {
             spec.user.clone_from(&self.user);
         }
         if self.privileged {
-            spec.capabilities = CapabilityChanges {
-                add: vec!["ALL".to_owned()],
-                drop: Vec::new(),
-            };
+            spec.capabilities = CapabilityChanges { add: vec!["ALL".to_owned()], drop: Vec::new() };
         }
         spec.tty = self.terminal.is_some();
         spec
@@ -61,12 +58,7 @@ pub struct TerminalSize {
 impl TerminalSize {
     /// Resizes a terminal. Its programs receive SIGWINCH.
     pub(crate) fn set(self, terminal: impl AsFd) -> rustix::io::Result<()> {
-        let size = Winsize {
-            ws_row: self.rows,
-            ws_col: self.columns,
-            ws_xpixel: 0,
-            ws_ypixel: 0,
-        };
+        let size = Winsize { ws_row: self.rows, ws_col: self.columns, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(terminal, size)
     }
 }

@@ -20,10 +20,7 @@ async fn all_programs_are_confined() {
     let Some(host) = host() else { return };
     let script = "cat /proc/self/attr/current";
     for init in [false, true] {
-        let spec = RuntimeSpec {
-            init,
-            ..host.sh(script)
-        };
+        let spec = RuntimeSpec { init, ..host.sh(script) };
         let run = host.run(&spec).await;
         assert_eq!(run.stdout, "swarmd-container (enforce)\n", "init {init}");
     }
@@ -32,10 +29,7 @@ async fn all_programs_are_confined() {
     let executed = with_timeout(container.exec(&args, TIMEOUT)).await.unwrap();
     assert_eq!(executed.output, "swarmd-container (enforce)\n");
     with_timeout(container.remove()).await.unwrap();
-    let unconfined = RuntimeSpec {
-        without_apparmor: true,
-        ..host.sh(script)
-    };
+    let unconfined = RuntimeSpec { without_apparmor: true, ..host.sh(script) };
     assert_eq!(host.run(&unconfined).await.stdout, "unconfined\n");
 }
 
@@ -65,10 +59,7 @@ async fn own_profile_confines_all_programs() {
     };
     parse("--replace");
     let script = "cat /proc/self/attr/current; touch /denied 2> /dev/null || echo denied";
-    let with_profile = |script| RuntimeSpec {
-        apparmor_profile: name.clone(),
-        ..host.sh(script)
-    };
+    let with_profile = |script| RuntimeSpec { apparmor_profile: name.clone(), ..host.sh(script) };
     let run = host.run(&with_profile(script)).await;
     let container = host.start("c", &with_profile("sleep 1000")).await;
     let args = ["sh", "-c", script].map(String::from);
@@ -92,10 +83,7 @@ async fn profile_protects_the_kernel() {
          echo 1 > {setting} && echo changed; head -c 1 /proc/kcore && echo read; id -u"
     );
     let spec = RuntimeSpec {
-        capabilities: CapabilityChanges {
-            add: vec!["ALL".into()],
-            drop: vec![],
-        },
+        capabilities: CapabilityChanges { add: vec!["ALL".into()], drop: vec![] },
         masked_paths: vec![],
         readonly_paths: vec![],
         ..host.sh(&script)
@@ -122,9 +110,7 @@ async fn programs_can_create_unix_sockets() {
 #[tokio::test]
 async fn dangerous_address_families_are_rejected() {
     let Some(host) = host() else { return };
-    let parser = std::process::Command::new("/sbin/apparmor_parser")
-        .arg("--version")
-        .output();
+    let parser = std::process::Command::new("/sbin/apparmor_parser").arg("--version").output();
     // AppArmor 2, as in Debian 11, does not support the network rules of current kernels.
     if String::from_utf8_lossy(&parser.unwrap().stdout).contains("version 2.") {
         return;

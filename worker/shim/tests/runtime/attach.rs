@@ -23,10 +23,7 @@ async fn clients_share_the_input_and_receive_all_output() {
     let Some(host) = Host::new() else { return };
     let script = "printf '> '; while read line && [ $line != end ]; do echo $line; \
         printf '> '; done; echo error >&2; exit 7";
-    let spec = RuntimeSpec {
-        open_stdin: true,
-        ..host.sh(script)
-    };
+    let spec = RuntimeSpec { open_stdin: true, ..host.sh(script) };
     let container = host.start("c", &spec).await;
     let (mut first, mut second) = (attach(&container).await, attach(&container).await);
     for client in [&mut first, &mut second] {
@@ -61,10 +58,7 @@ async fn clients_share_the_input_and_receive_all_output() {
 async fn input_ends_with_that_of_a_client_from_before_the_start() {
     let Some(host) = Host::new() else { return };
     for is_dropped in [false, true] {
-        let spec = RuntimeSpec {
-            open_stdin: true,
-            ..host.sh("cat; exit 7")
-        };
+        let spec = RuntimeSpec { open_stdin: true, ..host.sh("cat; exit 7") };
         let container = create(&host, &spec).await;
         let (mut client, watcher) = (attach(&container).await, container.attach(false).await);
         container.start().await.unwrap();
@@ -157,10 +151,7 @@ async fn clients_share_the_terminal() {
     let Some(host) = Host::new() else { return };
     let script = "trap 'echo interrupted; exit 9' INT; busybox stty size; read line; \
         busybox stty size; echo errors >&2; sleep 1000 & wait";
-    let spec = RuntimeSpec {
-        tty: true,
-        ..host.sh(script)
-    };
+    let spec = RuntimeSpec { tty: true, ..host.sh(script) };
     let container = create(&host, &spec).await;
     let size = |rows, columns| TerminalSize { rows, columns };
     let (mut first, mut second) = (attach(&container).await, container.attach(false).await);
@@ -189,10 +180,7 @@ async fn clients_share_the_terminal() {
 #[tokio::test]
 async fn many_clients_leave_nothing() {
     let Some(host) = Host::new() else { return };
-    let spec = RuntimeSpec {
-        open_stdin: true,
-        ..host.command(&["cat"])
-    };
+    let spec = RuntimeSpec { open_stdin: true, ..host.command(&["cat"]) };
     let container = host.start("c", &spec).await;
     let dir = host.options.state_dir.join("c");
     let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
@@ -207,17 +195,11 @@ async fn many_clients_leave_nothing() {
         clients.push(attach(&container).await);
     }
     let error = container.attach(true).await.unwrap_err().to_string();
-    assert!(
-        error.contains("the limit of 64 attached clients"),
-        "{error}"
-    );
+    assert!(error.contains("the limit of 64 attached clients"), "{error}");
     // Other requests do not count.
     container.phase().await.unwrap();
     drop(clients);
-    until("the shim to release everything", async || {
-        descriptors() <= before
-    })
-    .await;
+    until("the shim to release everything", async || descriptors() <= before).await;
     let mut client = attach(&container).await;
     client.write(b"echo\n");
     until_output(&mut client, "echo\n").await;

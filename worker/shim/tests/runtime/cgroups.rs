@@ -15,20 +15,12 @@ async fn containers_run_with_cgroup_version_2_only() {
         return;
     }
     let Some(host) = Host::new() else { return };
-    let all = CapabilityChanges {
-        add: vec!["ALL".into()],
-        drop: Vec::new(),
-    };
+    let all = CapabilityChanges { add: vec!["ALL".into()], drop: Vec::new() };
     let script = "cat /proc/self/cgroup | grep ^0: ; grep -c . /sys/fs/cgroup/cgroup.procs; \
                   mknod /mem c 1 1 && echo made; head -c 1 /mem || echo refused; \
                   head -c 1 /dev/zero > /dev/null && echo zero; \
                   echo 1 > /sys/fs/cgroup/cgroup.freeze || echo fixed; exit 3";
-    let run = host
-        .run(&RuntimeSpec {
-            capabilities: all,
-            ..host.sh(script)
-        })
-        .await;
+    let run = host.run(&RuntimeSpec { capabilities: all, ..host.sh(script) }).await;
     assert_eq!(run.status.code, 3);
     let lines: Vec<_> = run.stdout.lines().collect();
     assert_eq!(lines[0], "0::/", "{run:?}");
@@ -38,10 +30,7 @@ async fn containers_run_with_cgroup_version_2_only() {
     let container = host.start("c", &host.sh("sleep 1000 & sleep 1000")).await;
     let cgroup = host.cgroups("c").pop().expect("a cgroup");
     let procs = std::fs::read_to_string(cgroup.join("cgroup.procs")).unwrap();
-    assert!(
-        procs.lines().any(|pid| pid == container.pid().to_string()),
-        "{procs}"
-    );
+    assert!(procs.lines().any(|pid| pid == container.pid().to_string()), "{procs}");
     kill_shim(&host, "c");
     let status = with_timeout(container.wait()).await.unwrap();
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
@@ -50,23 +39,13 @@ async fn containers_run_with_cgroup_version_2_only() {
 
     // A limit without a version 2 controller is an error and not ignored.
     let controllers = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap();
-    let resources = Resources {
-        pids_max: Some(10),
-        ..Resources::default()
-    };
-    let limited = RuntimeSpec {
-        resources,
-        ..host.sh("cat /sys/fs/cgroup/pids.max")
-    };
+    let resources = Resources { pids_max: Some(10), ..Resources::default() };
+    let limited = RuntimeSpec { resources, ..host.sh("cat /sys/fs/cgroup/pids.max") };
     if controllers.contains("pids") {
         assert_eq!(host.run(&limited).await.stdout, "10\n");
     } else {
         let error = host.try_run(&limited).await.unwrap_err();
-        assert_eq!(
-            error.fault().map(|fault| fault.step),
-            Some(Step::Cgroup),
-            "{error}"
-        );
+        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Cgroup), "{error}");
     }
 }
 
@@ -82,22 +61,14 @@ async fn hidden_cgroup_hierarchies_are_handled() {
     let run = host.run(&host.sh(script)).await;
     assert_eq!(run.status.code, 3, "{run:?}");
     assert!(run.stdout.ends_with("/\n"), "{run:?}");
-    assert!(
-        run.stdout.contains("memory") || run.stdout.contains("cgroup.procs"),
-        "{run:?}"
-    );
+    assert!(run.stdout.contains("memory") || run.stdout.contains("cgroup.procs"), "{run:?}");
     let resources = Resources {
         memory_bytes: Some(12 << 20),
         memory_and_swap_bytes: Some(12 << 20),
         ..Resources::default()
     };
     let script = "x=0123456789; while :; do x=$x$x; done";
-    let run = host
-        .run(&RuntimeSpec {
-            resources,
-            ..host.sh(script)
-        })
-        .await;
+    let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
     assert!(run.status.oom_killed, "{run:?}");
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     with_timeout(container.remove()).await.unwrap();
@@ -137,9 +108,7 @@ async fn programs_enter_a_container_with_nested_cgroups() {
 
 fn kill_shim(host: &Host, id: &str) {
     let state: runtime::state::ContainerProcesses =
-        runtime::state::read(&host.options.state_dir.join(id), "state.json")
-            .unwrap()
-            .unwrap();
+        runtime::state::read(&host.options.state_dir.join(id), "state.json").unwrap().unwrap();
     let shim = state.shim.pid.to_string();
     let killed = Command::new("kill").args(["-9", &shim]).status();
     assert!(killed.unwrap().success());

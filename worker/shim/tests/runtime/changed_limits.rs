@@ -15,10 +15,7 @@ fn read(host: &Host, [v1, v2]: [&str; 2]) -> String {
 }
 
 fn reserving(bytes: u64) -> Resources {
-    Resources {
-        memory_reservation_bytes: Some(bytes),
-        ..Resources::default()
-    }
+    Resources { memory_reservation_bytes: Some(bytes), ..Resources::default() }
 }
 
 #[tokio::test]
@@ -68,10 +65,7 @@ async fn update_adds_and_removes_a_cpuset() {
     const FILE: [&str; 2] = ["cpuset.cpus", "cpuset.cpus.effective"];
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let first = Resources {
-        cpuset_cpus: "0".to_owned(),
-        ..Resources::default()
-    };
+    let first = Resources { cpuset_cpus: "0".to_owned(), ..Resources::default() };
     with_timeout(container.update(first)).await.unwrap();
     assert_eq!(read(&host, ["cpuset.cpus"; 2]), "0");
     let without = Resources::default();
@@ -83,10 +77,7 @@ async fn update_adds_and_removes_a_cpuset() {
 #[tokio::test]
 async fn memory_is_reserved() {
     let Some(host) = Host::new() else { return };
-    let spec = RuntimeSpec {
-        resources: reserving(20 << 20),
-        ..host.command(&["sleep", "1000"])
-    };
+    let spec = RuntimeSpec { resources: reserving(20 << 20), ..host.command(&["sleep", "1000"]) };
     host.start("c", &spec).await;
     let reserved = read(&host, ["memory.soft_limit_in_bytes", "memory.low"]);
     let unsupported = host.runtime.try_limits("c", &spec).unwrap();
@@ -110,10 +101,7 @@ async fn unsupported_limits_do_not_prevent_the_start() {
     };
     assert_eq!(host.run(&spec).await.stdout, "started\n");
     let unsupported = host.runtime.try_limits("c", &spec).unwrap();
-    assert_eq!(
-        unsupported.contains(&Unsupported::Swappiness),
-        !has_cgroup_v1()
-    );
+    assert_eq!(unsupported.contains(&Unsupported::Swappiness), !has_cgroup_v1());
 }
 
 #[tokio::test]
@@ -125,8 +113,5 @@ async fn absent_processors_are_detected_before_the_start() {
     spec.resources.cpuset_cpus = "0,9999".to_owned();
     let refused = host.runtime.try_limits("c", &spec).unwrap_err();
     let reason = refused.fault().unwrap().to_string();
-    assert!(
-        reason.contains("is not available: this node has 0"),
-        "{reason}"
-    );
+    assert!(reason.contains("is not available: this node has 0"), "{reason}");
 }

@@ -62,8 +62,7 @@ async fn crun_and_runc_agree() {
                 format!("OUTSIDE_{kind}={}", own.display())
             })
             .collect();
-        spec.env
-            .extend(["PATH=/bin".into(), "HOME=/h".into(), "HOSTNAME=diff".into()]);
+        spec.env.extend(["PATH=/bin".into(), "HOME=/h".into(), "HOSTNAME=diff".into()]);
         spec = RuntimeSpec {
             cwd: "/tmp".into(),
             user: user.into(),
@@ -72,17 +71,10 @@ async fn crun_and_runc_agree() {
             readonly_rootfs: readonly,
             seccomp: Seccomp::Unconfined,
             oom_score_adj: 100,
-            rlimits: vec![Rlimit {
-                name: "nofile".into(),
-                soft: 512,
-                hard: 1024,
-            }],
+            rlimits: vec![Rlimit { name: "nofile".into(), soft: 512, hard: 1024 }],
             mounts: mounts(&data),
             resources: Resources {
-                cpu: Some(CpuQuota {
-                    quota_us: 50_000,
-                    period_us: 100_000,
-                }),
+                cpu: Some(CpuQuota { quota_us: 50_000, period_us: 100_000 }),
                 cpu_shares: Some(512),
                 memory_bytes: Some(64 << 20),
                 pids_max: Some(64),
@@ -115,8 +107,7 @@ async fn crun_and_runc_agree() {
 /// Sets the options that differ from the defaults.
 fn add_options(spec: &mut RuntimeSpec) {
     let (kind, major, minor) = (DeviceKind::Block, 7, 0);
-    spec.sysctls
-        .insert("net.core.somaxconn".into(), "77".into());
+    spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
     spec.devices = vec![DeviceNode {
         path: "/dev/loop0".into(),
         kind,
@@ -128,25 +119,14 @@ fn add_options(spec: &mut RuntimeSpec) {
     }];
     spec.seccomp = Seccomp::Custom(serde_json::from_value(seccomp_profile()).unwrap());
     let resources = &mut spec.resources;
-    resources.devices = vec![DeviceRule {
-        kind,
-        major: Some(major),
-        minor: Some(minor),
-        access: "r".into(),
-    }];
+    resources.devices =
+        vec![DeviceRule { kind, major: Some(major), minor: Some(minor), access: "r".into() }];
     resources.cpuset_cpus = "0".into();
     resources.memory_and_swap_bytes = Some(96 << 20);
     resources.memory_swappiness = Some(20);
-    let limit = |kind, rate| IoLimit {
-        major,
-        minor,
-        kind,
-        rate,
-    };
-    resources.io_limits = vec![
-        limit(IoKind::ReadBytes, 1 << 20),
-        limit(IoKind::WriteOperations, 50),
-    ];
+    let limit = |kind, rate| IoLimit { major, minor, kind, rate };
+    resources.io_limits =
+        vec![limit(IoKind::ReadBytes, 1 << 20), limit(IoKind::WriteOperations, 50)];
 }
 
 fn seccomp_profile() -> Value {
@@ -181,10 +161,7 @@ fn add_oci_options(config: &mut Value) {
 
 fn mounts(data: &Path) -> Vec<runtime::spec::RuntimeMount> {
     use runtime::spec::{MountSource, Propagation, RuntimeMount};
-    let tmp = MountSource::Tmpfs {
-        size_bytes: Some(1 << 20),
-        mode: Some(0o1777),
-    };
+    let tmp = MountSource::Tmpfs { size_bytes: Some(1 << 20), mode: Some(0o1777) };
     let bind = MountSource::Bind {
         path: data.to_owned(),
         propagation: Propagation::Private,
@@ -193,16 +170,8 @@ fn mounts(data: &Path) -> Vec<runtime::spec::RuntimeMount> {
         relabel: Default::default(),
     };
     vec![
-        RuntimeMount {
-            target: "/tmp".into(),
-            source: tmp,
-            readonly: false,
-        },
-        RuntimeMount {
-            target: "/data".into(),
-            source: bind,
-            readonly: true,
-        },
+        RuntimeMount { target: "/tmp".into(), source: tmp, readonly: false },
+        RuntimeMount { target: "/data".into(), source: bind, readonly: true },
     ]
 }
 
@@ -238,16 +207,9 @@ fn run_with(
         .output()
         .unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let removed = Command::new(runtime)
-        .args(["delete", "--force", &id])
-        .output()
-        .unwrap();
+    let removed = Command::new(runtime).args(["delete", "--force", &id]).output().unwrap();
     drop(removed);
-    assert!(
-        output.status.success(),
-        "{runtime}: {}",
-        text(&output.stderr)
-    );
+    assert!(output.status.success(), "{runtime}: {}", text(&output.stderr));
     Some(text(&output.stdout))
 }
 

@@ -34,11 +34,7 @@ impl Attack {
         let passwd = "web:x:4321:4321:Web:/:/bin/sh\n";
         std::fs::write(host.dir.path().join("passwd"), passwd).unwrap();
         let way_out = format!("{}{}", "../".repeat(12), host.dir.path().display());
-        Some(Self {
-            host,
-            volume,
-            way_out,
-        })
+        Some(Self { host, volume, way_out })
     }
 
     fn spec(&self, script: &str) -> RuntimeSpec {
@@ -50,11 +46,7 @@ impl Attack {
             relabel: Default::default(),
         };
         RuntimeSpec {
-            mounts: vec![RuntimeMount {
-                target: "/volume".into(),
-                source,
-                readonly: false,
-            }],
+            mounts: vec![RuntimeMount { target: "/volume".into(), source, readonly: false }],
             ..self.host.sh(script)
         }
     }
@@ -85,10 +77,7 @@ fn each_way(attack: &Attack, name: &str, end: &str) -> impl Iterator<Item = Stri
 async fn working_directory_cannot_use_a_descriptor() {
     let Some(attack) = Attack::new() else { return };
     attack.link("work", "/");
-    let spec = RuntimeSpec {
-        cwd: "/volume/work".into(),
-        ..attack.spec("sleep 1000")
-    };
+    let spec = RuntimeSpec { cwd: "/volume/work".into(), ..attack.spec("sleep 1000") };
     let container = attack.host.start("cwd", &spec).await;
     for number in DESCRIPTORS {
         let target = format!("/proc/self/fd/{number}");
@@ -104,18 +93,12 @@ async fn working_directory_cannot_use_a_descriptor() {
 #[tokio::test]
 async fn program_cannot_use_a_descriptor() {
     let Some(attack) = Attack::new() else { return };
-    let container = attack
-        .host
-        .start("program", &attack.spec("sleep 1000"))
-        .await;
+    let container = attack.host.start("program", &attack.spec("sleep 1000")).await;
     // The host's busybox, under the name of an applet that succeeds.
     for target in each_way(&attack, "true", "tool") {
         let ended = exec(&container, &["/volume/true"]).await;
         assert!(matches!(ended.code, 126 | 127), "{target}: {ended:?}");
-        let spec = RuntimeSpec {
-            args: vec!["/volume/true".into()],
-            ..attack.spec("")
-        };
+        let spec = RuntimeSpec { args: vec!["/volume/true".into()], ..attack.spec("") };
         let first = attack.host.try_run(&spec).await;
         assert!(first.is_err(), "{target}: {first:?}");
     }
@@ -128,10 +111,7 @@ async fn user_cannot_be_read_from_a_host_file() {
     let passwd = attack.host.image.join("etc/passwd");
     std::fs::rename(&passwd, attack.volume.join("passwd")).unwrap();
     symlink("/volume/passwd", &passwd).unwrap();
-    let spec = RuntimeSpec {
-        user: "web".into(),
-        ..attack.spec("sleep 1000")
-    };
+    let spec = RuntimeSpec { user: "web".into(), ..attack.spec("sleep 1000") };
     let container = attack.host.start("user", &spec).await;
     assert_eq!(exec(&container, &["id", "-u"]).await.output, "1000\n");
     for target in each_way(&attack, "passwd", "passwd") {
@@ -152,9 +132,7 @@ async fn standard_input_is_always_the_null_device() {
     let ready = attack.volume.join("ready");
     until("the link", async || ready.exists()).await;
     let script = format!("cat /proc/self/fd/0/{}/secret; cat", attack.way_out);
-    let mut targets: Vec<_> = DESCRIPTORS
-        .map(|number| format!("/proc/self/fd/{number}"))
-        .collect();
+    let mut targets: Vec<_> = DESCRIPTORS.map(|number| format!("/proc/self/fd/{number}")).collect();
     targets.extend(["/volume/file", "/dev/zero", "/"].map(String::from));
     for target in targets {
         attack.link("null", &target);
@@ -195,9 +173,8 @@ fn descriptors(pid: i32) -> Vec<String> {
     let links = entries.filter_map(|entry| std::fs::read_link(entry.path()).ok());
     let kind = |link: PathBuf| {
         let text = link.to_str().unwrap();
-        let kind = ["pipe", "socket"]
-            .into_iter()
-            .find(|kind| text.starts_with(&format!("{kind}:[")));
+        let kind =
+            ["pipe", "socket"].into_iter().find(|kind| text.starts_with(&format!("{kind}:[")));
         kind.unwrap_or(text).to_owned()
     };
     let mut targets: Vec<String> = links.map(kind).collect();
@@ -210,10 +187,7 @@ fn privileges(pid: i32) -> Vec<String> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let names = ["Uid", "Gid", "Groups", "Cap", "NoNewPrivs", "Seccomp"];
     let lines = status.lines();
-    lines
-        .filter(|line| names.iter().any(|name| line.starts_with(name)))
-        .map(String::from)
-        .collect()
+    lines.filter(|line| names.iter().any(|name| line.starts_with(name))).map(String::from).collect()
 }
 
 /// PIDs of a container's processes on the host.
@@ -228,9 +202,7 @@ async fn processes_inherit_no_extra_descriptors() {
     let Some(attack) = Attack::new() else { return };
     let host = &attack.host;
     let spec = attack.spec("sleep 1000");
-    let container = with_timeout(host.runtime.create("open", &spec))
-        .await
-        .unwrap();
+    let container = with_timeout(host.runtime.create("open", &spec)).await.unwrap();
     // The null device, the container's output, and the connection to the shim.
     let expected = ["/dev/null", "pipe", "pipe", "socket"];
     assert_eq!(descriptors(container.pid()), expected, "init process");
@@ -241,9 +213,7 @@ async fn processes_inherit_no_extra_descriptors() {
     let lease = match Lease::take(&program) {
         Ok(lease) => lease,
         Err(error) => {
-            return skip(&format!(
-                "failed to take a lease on a temporary file: {error}"
-            ));
+            return skip(&format!("failed to take a lease on a temporary file: {error}"));
         }
     };
     let args = ["/volume/true".to_owned()];
@@ -259,11 +229,7 @@ async fn processes_inherit_no_extra_descriptors() {
         })
         .await;
         let own = privileges(container.pid());
-        assert_eq!(
-            privileges(further.unwrap()),
-            own,
-            "before it executes the program"
-        );
+        assert_eq!(privileges(further.unwrap()), own, "before it executes the program");
         drop(lease);
     };
     let (ended, ()) =
@@ -280,15 +246,8 @@ async fn processes_inherit_no_extra_descriptors() {
         all
     };
     // The null device, signals, the container's output and the shim's socket.
-    let expected = [
-        "/dev/null",
-        "/dev/null",
-        "/dev/null",
-        "anon_inode:[signalfd]",
-        "pipe",
-        "pipe",
-        "socket",
-    ];
+    let expected =
+        ["/dev/null", "/dev/null", "/dev/null", "anon_inode:[signalfd]", "pipe", "pipe", "socket"];
     until("the shim without clients", async || of_shim() == expected).await;
     with_timeout(container.remove()).await.unwrap();
 }

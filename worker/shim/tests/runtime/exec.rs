@@ -32,16 +32,8 @@ async fn exec_has_the_containers_restrictions() {
     assert_eq!(further.code, 0, "{}", further.output);
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
     assert_eq!(lines(&own), lines(&further.output));
-    assert!(
-        further.output.contains("COLOUR=green"),
-        "{}",
-        further.output
-    );
-    assert!(
-        further.output.contains("/tmp/here\ninside\n"),
-        "{}",
-        further.output
-    );
+    assert!(further.output.contains("COLOUR=green"), "{}", further.output);
+    assert!(further.output.contains("/tmp/here\ninside\n"), "{}", further.output);
     with_timeout(container.remove()).await.unwrap();
 }
 
@@ -56,33 +48,20 @@ async fn until_logged(container: &Container, end: &str) -> String {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, reading)
-        .await
-        .expect("it writes")
+    tokio::time::timeout(TIMEOUT, reading).await.expect("it writes")
 }
 
 #[tokio::test]
 async fn exec_reports_exit_code_and_output() {
     let Some(host) = Host::new() else { return };
     let container = host.start("ends", &host.command(&["sleep", "1000"])).await;
-    assert_eq!(
-        exec(&container, "echo out; echo err >&2; exit 7")
-            .await
-            .code,
-        7
-    );
+    assert_eq!(exec(&container, "echo out; echo err >&2; exit 7").await.code, 7);
     assert_eq!(exec(&container, "kill -9 $$").await.code, 137);
     let output = exec(&container, "echo out; echo err >&2").await.output;
     assert_eq!(output, "out\nerr\n");
     let long = exec(&container, "seq 1 100000").await;
-    assert_eq!(
-        (long.code, long.output.len()),
-        (0, 4096),
-        "the remaining output is discarded"
-    );
-    let missing = with_timeout(container.exec(&["/no/such".into()], TIMEOUT))
-        .await
-        .unwrap();
+    assert_eq!((long.code, long.output.len()), (0, 4096), "the remaining output is discarded");
+    let missing = with_timeout(container.exec(&["/no/such".into()], TIMEOUT)).await.unwrap();
     assert_eq!(missing.code, 127);
     assert!(missing.output.contains("/no/such"), "{}", missing.output);
     with_timeout(container.remove()).await.unwrap();
@@ -93,9 +72,7 @@ async fn exec_is_killed_after_timeout() {
     let Some(host) = Host::new() else { return };
     let container = host.start("time", &host.command(&["sleep", "1000"])).await;
     let args = ["sh", "-c", "sleep 999 & sleep 998"].map(String::from);
-    let ended = with_timeout(container.exec(&args, Duration::from_millis(200)))
-        .await
-        .unwrap();
+    let ended = with_timeout(container.exec(&args, Duration::from_millis(200))).await.unwrap();
     assert!(ended.timed_out);
     assert_eq!(ended.code, 137);
     let left = exec(&container, "ps | grep -c 'sleep 99[89]$'").await;
@@ -108,17 +85,10 @@ async fn exec_is_killed_after_timeout() {
 #[tokio::test]
 async fn exec_ends_with_its_container() {
     let Some(host) = Host::new() else { return };
-    let container = host
-        .start("together", &host.command(&["sleep", "1000"]))
-        .await;
+    let container = host.start("together", &host.command(&["sleep", "1000"])).await;
     let args = ["sleep", "999"].map(String::from);
     let waiting = tokio::join!(container.exec(&args, TIMEOUT), async {
-        while exec(&container, "ps | grep -c 'sleep 999$'")
-            .await
-            .output
-            .trim()
-            == "0"
-        {}
+        while exec(&container, "ps | grep -c 'sleep 999$'").await.output.trim() == "0" {}
         container.kill().await.unwrap();
     });
     // Either the process is killed first, or the end of the container is reported first.
@@ -136,10 +106,7 @@ async fn exec_ends_with_its_container() {
 async fn exec_counts_toward_container_limits() {
     let Some(host) = Host::new() else { return };
     let spec = RuntimeSpec {
-        resources: Resources {
-            pids_max: Some(3),
-            ..Resources::default()
-        },
+        resources: Resources { pids_max: Some(3), ..Resources::default() },
         ..host.command(&["sleep", "1000"])
     };
     let container = host.start("limits", &spec).await;
@@ -162,10 +129,7 @@ async fn concurrent_execs_are_limited() {
 }
 
 fn sh(script: &str) -> ExecSpec {
-    ExecSpec {
-        args: ["sh", "-c", script].map(String::from).to_vec(),
-        ..ExecSpec::default()
-    }
+    ExecSpec { args: ["sh", "-c", script].map(String::from).to_vec(), ..ExecSpec::default() }
 }
 
 /// Waits for the end of a program. Returns its output, errors and exit code.
@@ -202,10 +166,7 @@ pub(crate) async fn until_output(process: &mut ExecProcess, end: &str) -> String
 async fn spawned_program_has_its_own_streams() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let with_input = ExecSpec {
-        has_input: true,
-        ..sh("cat; echo end >&2; exit 7")
-    };
+    let with_input = ExecSpec { has_input: true, ..sh("cat; echo end >&2; exit 7") };
     let mut process = container.spawn(&with_input).await.unwrap();
     // More than all buffers.
     let text = "x".repeat(3 << 20);
@@ -220,10 +181,7 @@ async fn spawned_program_has_its_own_streams() {
     let expected = ("last\n".to_owned(), String::new(), 0);
     assert_eq!(finish(without.unwrap()).await, expected);
     // It does not read its input.
-    let idle = ExecSpec {
-        has_input: true,
-        ..sh("exec sleep 998")
-    };
+    let idle = ExecSpec { has_input: true, ..sh("exec sleep 998") };
     let mut process = container.spawn(&idle).await.unwrap();
     process.write(text.as_bytes());
     process.signal(15).await.unwrap();
@@ -244,10 +202,7 @@ async fn spawned_program_can_differ_from_its_container() {
         sed -n 's/^CapEff:.//p' /proc/self/status";
     let same = finish(container.spawn(&sh(script)).await.unwrap()).await.0;
     // The last descriptor is that of the listed directory.
-    assert_eq!(
-        same,
-        "1000\n/tmp/here\ngreen /srv\n0 1 2 3\n0000000000000000\n"
-    );
+    assert_eq!(same, "1000\n/tmp/here\ngreen /srv\n0 1 2 3\n0000000000000000\n");
     let other = ExecSpec {
         user: "root".into(),
         cwd: "/etc".into(),
@@ -256,10 +211,7 @@ async fn spawned_program_can_differ_from_its_container() {
     };
     let output = finish(container.spawn(&other).await.unwrap()).await.0;
     assert_eq!(output, "0\n/etc\nblue 1 /root\n0 1 2 3\n00000000a80425fb\n");
-    let privileged = ExecSpec {
-        privileged: true,
-        ..other
-    };
+    let privileged = ExecSpec { privileged: true, ..other };
     let output = finish(container.spawn(&privileged).await.unwrap()).await.0;
     let capabilities = u64::from_str_radix(output.lines().last().unwrap(), 16).unwrap();
     assert_ne!(capabilities & (1 << 21), 0, "CAP_SYS_ADMIN: {output}");
@@ -273,11 +225,9 @@ async fn spawned_program_has_a_terminal() {
     let program = ExecSpec {
         terminal: Some(size(10, 20)),
         user: "web".into(),
-        ..sh(
-            "readlink /proc/self/fd/0; (: < /dev/tty) && echo controlled; echo $TERM; \
+        ..sh("readlink /proc/self/fd/0; (: < /dev/tty) && echo controlled; echo $TERM; \
               trap 'echo interrupted; exit 9' INT; busybox stty size; read line; busybox stty size; \
-              echo errors >&2; sleep 1000 & wait",
-        )
+              echo errors >&2; sleep 1000 & wait")
     };
     let mut process = container.spawn(&program).await.unwrap();
     let output = until_output(&mut process, "10 20\r\n").await;
@@ -297,10 +247,7 @@ async fn spawned_program_has_a_terminal() {
     let spec = RuntimeSpec {
         mounts: vec![RuntimeMount {
             target: "/dev/pts".into(),
-            source: MountSource::Tmpfs {
-                size_bytes: None,
-                mode: None,
-            },
+            source: MountSource::Tmpfs { size_bytes: None, mode: None },
             readonly: false,
         }],
         ..host.command(&["sleep", "1000"])
@@ -315,10 +262,7 @@ async fn spawned_program_has_a_terminal() {
 async fn reason_is_reported_if_a_program_cannot_be_spawned() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let command = |name: &str| ExecSpec {
-        args: vec![name.to_owned()],
-        ..ExecSpec::default()
-    };
+    let command = |name: &str| ExecSpec { args: vec![name.to_owned()], ..ExecSpec::default() };
     let (cwd, user) = ("/no/such".to_owned(), "nobody".to_owned());
     for (program, step, code) in [
         (command("missing"), Step::Exec, 127),
@@ -328,10 +272,7 @@ async fn reason_is_reported_if_a_program_cannot_be_spawned() {
         (ExecSpec { user, ..sh("true") }, Step::User, 125),
     ] {
         for terminal in [None, Some(TerminalSize::default())] {
-            let program = ExecSpec {
-                terminal,
-                ..program.clone()
-            };
+            let program = ExecSpec { terminal, ..program.clone() };
             let error = container.spawn(&program).await.unwrap_err();
             let fault = error.fault().expect("a fault");
             assert_eq!((fault.step, fault.exit_code()), (step, code), "{error}");
@@ -344,10 +285,8 @@ async fn reason_is_reported_if_a_program_cannot_be_spawned() {
 async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let with_terminal = |script: &str| ExecSpec {
-        terminal: Some(TerminalSize::default()),
-        ..sh(script)
-    };
+    let with_terminal =
+        |script: &str| ExecSpec { terminal: Some(TerminalSize::default()), ..sh(script) };
     // A program whose output is not read would block. The last `;` keeps its shell from being counted.
     let busy = "seq 1 100000; exec sleep 992;";
     container.spawn_detached(&sh(busy)).await.unwrap();
@@ -367,10 +306,7 @@ async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
     })
     .await;
     drop(connected);
-    until("the end of the connected ones", async || {
-        count("sleep 991").await == 0
-    })
-    .await;
+    until("the end of the connected ones", async || count("sleep 991").await == 0).await;
     assert_eq!(count(" sleep 992").await, 2);
 }
 
@@ -386,10 +322,7 @@ async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
         entries.unwrap().count()
     };
     let before = descriptors();
-    let program = ExecSpec {
-        has_input: true,
-        ..sh("cat")
-    };
+    let program = ExecSpec { has_input: true, ..sh("cat") };
     // More than the number of connections that the shim accepts from others.
     let spawned = futures::future::join_all((0..100).map(|_| container.spawn(&program)));
     let mut spawned = with_timeout(spawned).await;
@@ -401,10 +334,7 @@ async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
     }
     drop(spawned);
     // The shim may not have noticed before that the connection for the start was closed.
-    until("the shim to release everything", async || {
-        descriptors() <= before
-    })
-    .await;
+    until("the shim to release everything", async || descriptors() <= before).await;
     until("the end of all programs", async || {
         exec(&container, "ps | grep -c ' cat$'").await.output == "0\n"
     })

@@ -12,10 +12,7 @@ async fn exit_code_and_output_are_kept() {
     let Some(host) = Host::new() else { return };
     let run = host.run(&host.sh("echo out; echo err >&2; exit 7")).await;
     assert_eq!(run.status.code, 7, "{run:?}");
-    assert_eq!(
-        (run.stdout.as_str(), run.stderr.as_str()),
-        ("out\n", "err\n")
-    );
+    assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("out\n", "err\n"));
     assert_eq!(run.status.signal, None);
     assert!(!run.status.oom_killed);
 }
@@ -23,9 +20,7 @@ async fn exit_code_and_output_are_kept() {
 #[tokio::test]
 async fn created_container_waits_for_start() {
     let Some(host) = Host::new() else { return };
-    let container = with_timeout(host.runtime.create("c", &host.sh("echo ran")))
-        .await
-        .unwrap();
+    let container = with_timeout(host.runtime.create("c", &host.sh("echo ran"))).await.unwrap();
     assert_eq!(container.phase().await.unwrap(), Phase::Created);
     assert!(container.pid() > 0);
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "");
@@ -37,14 +32,8 @@ async fn created_container_waits_for_start() {
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
     assert_eq!(container.phase().await.unwrap(), Phase::Exited);
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "ran\n");
-    assert!(matches!(
-        with_timeout(container.start()).await,
-        Err(Error::Ended(_))
-    ));
-    assert!(matches!(
-        with_timeout(container.kill()).await,
-        Err(Error::Ended(_))
-    ));
+    assert!(matches!(with_timeout(container.start()).await, Err(Error::Ended(_))));
+    assert!(matches!(with_timeout(container.kill()).await, Err(Error::Ended(_))));
     // The result does not change.
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
 }
@@ -54,15 +43,9 @@ async fn second_start_is_rejected() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let error = with_timeout(container.start()).await.unwrap_err();
-    assert!(
-        error.to_string().contains("it has already been started"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("it has already been started"), "{error}");
     with_timeout(container.kill()).await.unwrap();
-    assert_eq!(
-        with_timeout(container.wait()).await.unwrap().signal,
-        Some(9)
-    );
+    assert_eq!(with_timeout(container.wait()).await.unwrap().signal, Some(9));
 }
 
 #[tokio::test]
@@ -70,13 +53,9 @@ async fn handled_signal_determines_exit_code() {
     let Some(host) = Host::new() else { return };
     let script = "trap 'echo got; exit 5' TERM; echo up; while :; do sleep 0.01; done";
     let container = host.start("c", &host.sh(script)).await;
-    until("the trap", async || {
-        read_log(&container.log_dir(), Stream::Stdout) == "up\n"
-    })
-    .await;
-    let status = with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20)))
-        .await
-        .unwrap();
+    until("the trap", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
+    let status =
+        with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20))).await.unwrap();
     assert_eq!((status.code, status.signal), (5, None));
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "up\ngot\n");
 }
@@ -84,18 +63,11 @@ async fn handled_signal_determines_exit_code() {
 #[tokio::test]
 async fn container_is_killed_after_grace_period() {
     let Some(host) = Host::new() else { return };
-    let container = host
-        .start("c", &host.sh("trap '' TERM; echo up; sleep 1000"))
-        .await;
-    until("the trap", async || {
-        read_log(&container.log_dir(), Stream::Stdout) == "up\n"
-    })
-    .await;
+    let container = host.start("c", &host.sh("trap '' TERM; echo up; sleep 1000")).await;
+    until("the trap", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
     let start = Instant::now();
     let grace = Duration::from_millis(300);
-    let status = with_timeout(container.stop(libc_sigterm(), grace))
-        .await
-        .unwrap();
+    let status = with_timeout(container.stop(libc_sigterm(), grace)).await.unwrap();
     assert_eq!((status.code, status.signal), (137, Some(9)));
     let took = start.elapsed();
     assert!(took >= grace && took < Duration::from_secs(5), "{took:?}");
@@ -104,16 +76,11 @@ async fn container_is_killed_after_grace_period() {
 #[tokio::test]
 async fn created_container_can_be_stopped_and_removed() {
     let Some(host) = Host::new() else { return };
-    let container = with_timeout(host.runtime.create("c", &host.sh("true")))
-        .await
-        .unwrap();
-    let status = with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20)))
-        .await
-        .unwrap();
+    let container = with_timeout(host.runtime.create("c", &host.sh("true"))).await.unwrap();
+    let status =
+        with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20))).await.unwrap();
     assert_eq!(status.code, 137);
-    let other = with_timeout(host.runtime.create("d", &host.sh("true")))
-        .await
-        .unwrap();
+    let other = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap();
     with_timeout(other.remove()).await.unwrap();
     assert_eq!(host.runtime.list().unwrap(), ["c"]);
     assert!(host.cgroups("d").is_empty());
@@ -136,10 +103,7 @@ async fn exec_errors_have_distinct_exit_codes() {
         ("broken", 126, "Exec format error"),
     ] {
         for init in [false, true] {
-            let spec = runtime::RuntimeSpec {
-                init,
-                ..host.command(&[program])
-            };
+            let spec = runtime::RuntimeSpec { init, ..host.command(&[program]) };
             let container = with_timeout(host.runtime.create("c", &spec)).await.unwrap();
             let error = with_timeout(container.start()).await.unwrap_err();
             let fault = error.fault().expect("a fault").clone();
@@ -147,11 +111,7 @@ async fn exec_errors_have_distinct_exit_codes() {
             assert_eq!(fault.subject, program);
             assert!(error.to_string().contains(words), "{error}");
             let status = with_timeout(container.wait()).await.unwrap();
-            assert_eq!(
-                (status.code, status.error),
-                (code, Some(fault)),
-                "{program} init {init}"
-            );
+            assert_eq!((status.code, status.error), (code, Some(fault)), "{program} init {init}");
             with_timeout(container.remove()).await.unwrap();
         }
     }
@@ -160,27 +120,14 @@ async fn exec_errors_have_distinct_exit_codes() {
 #[tokio::test]
 async fn init_reaps_zombies_and_forwards_signals_and_exit_code() {
     let Some(host) = Host::new() else { return };
-    let spec = |script: &str| runtime::RuntimeSpec {
-        init: true,
-        ..host.sh(script)
-    };
-    let run = host
-        .run(&spec("echo $$ $PPID; (sleep 0.05 &) ; exit 3"))
-        .await;
-    assert_eq!(
-        (run.status.code, run.stdout.as_str()),
-        (3, "2 1\n"),
-        "{run:?}"
-    );
+    let spec = |script: &str| runtime::RuntimeSpec { init: true, ..host.sh(script) };
+    let run = host.run(&spec("echo $$ $PPID; (sleep 0.05 &) ; exit 3")).await;
+    assert_eq!((run.status.code, run.stdout.as_str()), (3, "2 1\n"), "{run:?}");
     // The kernel only ignores signals without handlers for PID 1.
     let container = host.start("c", &spec("echo up; sleep 1000")).await;
-    until("output", async || {
-        !read_log(&container.log_dir(), Stream::Stdout).is_empty()
-    })
-    .await;
-    let status = with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20)))
-        .await
-        .unwrap();
+    until("output", async || !read_log(&container.log_dir(), Stream::Stdout).is_empty()).await;
+    let status =
+        with_timeout(container.stop(libc_sigterm(), Duration::from_secs(20))).await.unwrap();
     assert_eq!(status.code, 143);
 }
 

@@ -12,11 +12,7 @@ use std::path::Path;
 use test_machine::{TIMEOUT, until, with_timeout};
 
 fn read(path: &str) -> FileRequest {
-    FileRequest::Read {
-        path: path.to_owned(),
-        follow_link: false,
-        name: String::new(),
-    }
+    FileRequest::Read { path: path.to_owned(), follow_link: false, name: String::new() }
 }
 
 fn write(path: &str, keep_owners: bool) -> FileRequest {
@@ -78,10 +74,7 @@ async fn send(container: &Container, request: &FileRequest, archive: &[u8]) -> R
 
 async fn sh(container: &Container, script: &str) -> String {
     let args = ["sh", "-c", script].map(String::from);
-    with_timeout(container.exec(&args, TIMEOUT))
-        .await
-        .unwrap()
-        .output
+    with_timeout(container.exec(&args, TIMEOUT)).await.unwrap().output
 }
 
 fn refusal(result: Result<(), Error>) -> String {
@@ -99,10 +92,7 @@ async fn files_are_those_that_the_container_sees() {
         hostname: "inside".into(),
         volumes: vec![
             volume("/data", VolumeData::Directory(data.clone())),
-            VolumeMount {
-                readonly: true,
-                ..volume("/fixed", VolumeData::Directory(fixed))
-            },
+            VolumeMount { readonly: true, ..volume("/fixed", VolumeData::Directory(fixed)) },
         ],
         ..host.command(&["sleep", "1000"])
     };
@@ -116,26 +106,14 @@ async fn files_are_those_that_the_container_sees() {
     assert_eq!(found["data/file"], (7, "text\n".to_owned()));
     let hostname = entries(&output(&container, &read("etc/hostname")).await.unwrap());
     assert_eq!(hostname["hostname"], (0, "inside\n".to_owned()));
-    let link = with_timeout(container.describe_file("link".into()))
-        .await
-        .unwrap();
+    let link = with_timeout(container.describe_file("link".into())).await.unwrap();
     assert_eq!((&*link.name, &*link.link_target), ("link", "/data/file"));
 
     let new = archive("sub/new", "new");
-    send(&container, &write("/data", false), &new)
-        .await
-        .unwrap();
-    send(&container, &write("/dir", true), &archive("kept", ""))
-        .await
-        .unwrap();
+    send(&container, &write("/data", false), &new).await.unwrap();
+    send(&container, &write("/dir", true), &archive("kept", "")).await.unwrap();
     // Something is mounted on this file.
-    send(
-        &container,
-        &write("/etc", false),
-        &archive("hostname", "changed"),
-    )
-    .await
-    .unwrap();
+    send(&container, &write("/etc", false), &archive("hostname", "changed")).await.unwrap();
     let script =
         "stat -c '%u %a %n' /data/sub/new /data/kept; cat /etc/hostname; ls -A /etc | grep -c copy";
     let expected = "0 755 /data/sub/new\n1000 4755 /data/kept\nchanged0\n";
@@ -148,16 +126,8 @@ async fn files_are_those_that_the_container_sees() {
         ("/proc/1/root", &new, "magic link"),
         ("/fixed", &new, "mounted volume is marked read-only"),
         ("/data", &new[..600].to_vec(), "truncated"),
-        (
-            "/data",
-            &self::archive("sub", ""),
-            "cannot overwrite a directory",
-        ),
-        (
-            "/data",
-            &self::archive("../x", ""),
-            "leads out of the archive",
-        ),
+        ("/data", &self::archive("sub", ""), "cannot overwrite a directory"),
+        ("/data", &self::archive("../x", ""), "leads out of the archive"),
     ] {
         let refused = refusal(send(&container, &write(path, false), archive).await);
         assert!(refused.contains(expected), "{path}: {refused}");
@@ -199,13 +169,7 @@ async fn copies_stay_in_a_container_that_changes_paths() {
 async fn changed_files_are_listed_as_in_docker() {
     let Some(host) = Host::new() else { return };
     let base = directory(&host, "base");
-    for name in [
-        "dir/kept",
-        "dir/gone",
-        "dir/same",
-        "replaced/old",
-        "quiet/file",
-    ] {
+    for name in ["dir/kept", "dir/gone", "dir/same", "replaced/old", "quiet/file"] {
         let path = base.join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, "").unwrap();
@@ -273,12 +237,8 @@ async fn files_of_exited_containers_remain_accessible() {
     let found = entries(&output(&container, &read("/data/.")).await.unwrap());
     assert_eq!(found["./file"].1, "data");
     for path in ["/", "/data"] {
-        send(&container, &write(path, false), &archive("new", path))
-            .await
-            .unwrap();
-        let found = output(&container, &read(&format!("{path}/new")))
-            .await
-            .unwrap();
+        send(&container, &write(path, false), &archive("new", path)).await.unwrap();
+        let found = output(&container, &read(&format!("{path}/new"))).await.unwrap();
         assert_eq!(entries(&found)["new"], (0, path.to_owned()));
     }
     assert!(data.join("new").exists());
@@ -300,10 +260,7 @@ async fn interrupted_copies_leave_the_previous_file() {
     drop((input, transfer));
     let deadline = std::time::Instant::now() + TIMEOUT;
     while sh(&container, "ls -A /dir; cat /dir/file").await != "file\nold\n" {
-        assert!(
-            std::time::Instant::now() < deadline,
-            "an incomplete file is left"
-        );
+        assert!(std::time::Instant::now() < deadline, "an incomplete file is left");
     }
     // A reader that is dropped ends the process.
     sh(&container, "dd if=/dev/zero of=/dir/large bs=1M count=10").await;
@@ -340,15 +297,8 @@ async fn containers_of_earlier_versions_are_explained() {
         assert!(refused.contains(expected), "{path}: {refused}");
     }
     let missing = container.describe_file("/none".into()).await.unwrap_err();
-    let is_missing = |error: &Error| {
-        matches!(
-            error,
-            Error::Files {
-                source: FileError::NotFound,
-                ..
-            }
-        )
-    };
+    let is_missing =
+        |error: &Error| matches!(error, Error::Files { source: FileError::NotFound, .. });
     assert!(is_missing(&missing), "{missing}");
     with_timeout(container.remove()).await.unwrap();
     assert!(!Path::new(&host.options.state_dir).join("c").exists());

@@ -85,12 +85,7 @@ impl Host {
             selinux_enabled: false,
         };
         let runtime = Runtime::new(options.clone()).expect("a runtime");
-        Some(Self {
-            runtime,
-            options,
-            dir,
-            image,
-        })
+        Some(Self { runtime, options, dir, image })
     }
 
     /// Gives a file of the host to root of the containers.
@@ -125,20 +120,14 @@ impl Host {
         let started = with_timeout(container.start()).await;
         let status = with_timeout(container.wait()).await?;
         let log = |stream| read_log(&container.log_dir(), stream);
-        let run = Run {
-            status,
-            stdout: log(Stream::Stdout),
-            stderr: log(Stream::Stderr),
-        };
+        let run = Run { status, stdout: log(Stream::Stdout), stderr: log(Stream::Stderr) };
         with_timeout(container.remove()).await?;
         started.map(|()| run)
     }
 
     /// Creates and starts a container.
     pub(crate) async fn start(&self, id: &str, spec: &RuntimeSpec) -> Container {
-        let container = with_timeout(self.runtime.create(id, spec))
-            .await
-            .expect("it is created");
+        let container = with_timeout(self.runtime.create(id, spec)).await.expect("it is created");
         with_timeout(container.start()).await.expect("it starts");
         container
     }
@@ -159,26 +148,18 @@ impl Drop for Host {
         let runtime = self.runtime.clone();
         // A drop can happen in an async test, but removal blocks.
         let cleared = std::thread::spawn(move || {
-            let executor = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
+            let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
             executor.expect("an executor").block_on(async {
                 for id in runtime.list().expect("containers") {
                     let container = runtime.attach(&id).await.expect("attached");
-                    container
-                        .expect("it is there")
-                        .remove()
-                        .await
-                        .expect("removed");
+                    container.expect("it is there").remove().await.expect("removed");
                 }
             });
             runtime.remove_cgroup_parent()
         });
         let cleared = cleared.join();
         if !std::thread::panicking() {
-            cleared
-                .expect("cleared")
-                .expect("the parent cgroup can be removed");
+            cleared.expect("cleared").expect("the parent cgroup can be removed");
             assert_eq!(self.cgroups(""), Vec::<PathBuf>::new(), "cgroups are left");
             assert!(!self.has_mounts(), "mounts remain");
         }
@@ -210,18 +191,10 @@ pub(crate) fn is_inside(test: &str, mounts: &str) -> bool {
         .expect("unshare runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.code() == Some(77) {
-        skip(&format!(
-            "the mounts are not possible here: {}",
-            text(&output.stderr).trim()
-        ));
+        skip(&format!("the mounts are not possible here: {}", text(&output.stderr).trim()));
         return false;
     }
-    assert!(
-        output.status.success(),
-        "{}{}",
-        text(&output.stdout),
-        text(&output.stderr)
-    );
+    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
     false
 }
 
@@ -250,9 +223,7 @@ pub(crate) fn socketcall(family: u32) -> String {
         01000000000000000100000000000000008004080080040871000000710000000500000000100000\
         586a006a015089e16a015b6a6658cd8031dbf7d8780289c331c040cd80";
     let hex = PROGRAM.as_bytes().chunks(2);
-    let escaped: String = hex
-        .map(|hex| format!("\\x{}", String::from_utf8_lossy(hex)))
-        .collect();
+    let escaped: String = hex.map(|hex| format!("\\x{}", String::from_utf8_lossy(hex))).collect();
     let arguments = family - 1;
     format!("printf '{escaped}' > /p; chmod +x /p; /p $(seq {arguments})")
 }

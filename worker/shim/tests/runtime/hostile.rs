@@ -27,23 +27,11 @@ async fn image_with_symlinked_kernel_directories_is_rejected() {
     std::fs::create_dir(&outside).unwrap();
     let up = format!("../../../../../../..{}", outside.display());
     for (index, name) in ["proc", "dev", "sys"].into_iter().enumerate() {
-        for (kind, target) in [
-            "/etc",
-            outside.to_str().unwrap(),
-            up.as_str(),
-            "/proc/1/root",
-        ]
-        .into_iter()
-        .enumerate()
+        for (kind, target) in
+            ["/etc", outside.to_str().unwrap(), up.as_str(), "/proc/1/root"].into_iter().enumerate()
         {
             let layers = layer(&host, &format!("layer-{index}-{kind}"), &[(name, target)]);
-            let error = host
-                .try_run(&RuntimeSpec {
-                    layers,
-                    ..host.sh("true")
-                })
-                .await
-                .unwrap_err();
+            let error = host.try_run(&RuntimeSpec { layers, ..host.sh("true") }).await.unwrap_err();
             let fault = error.fault().expect("a fault");
             assert_eq!(fault.step, Step::Mount, "{error}");
             assert!(fault.reason.contains("symbolic link"), "{error}");
@@ -69,10 +57,7 @@ async fn symlinks_in_the_image_stay_inside() {
             ("etc/resolv.conf", "/run/deep/resolv.conf"),
         ],
     );
-    let source = MountSource::Tmpfs {
-        size_bytes: None,
-        mode: None,
-    };
+    let source = MountSource::Tmpfs { size_bytes: None, mode: None };
     let spec = RuntimeSpec {
         layers,
         cwd: "/work/made".into(),
@@ -81,16 +66,9 @@ async fn symlinks_in_the_image_stay_inside() {
         ..host.sh("pwd; cat /etc/hosts-elsewhere | grep -c caught; cat /run/deep/resolv.conf >/dev/null && echo read")
     };
     let run = host.run(&spec).await;
-    assert!(
-        run.stdout.contains(&format!("{}/made", outside.display())),
-        "{run:?}"
-    );
+    assert!(run.stdout.contains(&format!("{}/made", outside.display())), "{run:?}");
     assert!(run.stdout.ends_with("1\nread\n"), "{run:?}");
-    assert_eq!(
-        std::fs::read_dir(&outside).unwrap().count(),
-        0,
-        "no file was created outside"
-    );
+    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "no file was created outside");
     assert_eq!(std::fs::read_to_string("/etc/hosts").unwrap(), before);
     assert!(!Path::new("/etc/hosts-elsewhere").exists());
 }
@@ -98,25 +76,18 @@ async fn symlinks_in_the_image_stay_inside() {
 #[tokio::test]
 async fn image_with_magic_links_is_rejected() {
     let Some(host) = Host::new() else { return };
-    for (number, target) in ["/proc/1/root/tmp", "/proc/self/cwd", "/proc/self/fd/0"]
-        .into_iter()
-        .enumerate()
+    for (number, target) in
+        ["/proc/1/root/tmp", "/proc/self/cwd", "/proc/self/fd/0"].into_iter().enumerate()
     {
         let name = format!("magic-{number}");
         let layers = layer(&host, &name, &[("etc/hostname", target), ("work", target)]);
-        let spec = RuntimeSpec {
-            layers,
-            ..host.sh("true")
-        };
+        let spec = RuntimeSpec { layers, ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
         assert!(error.to_string().contains("magic link"), "{error}");
     }
     for number in 0..24 {
-        let spec = RuntimeSpec {
-            cwd: format!("/proc/self/fd/{number}"),
-            ..host.sh("true")
-        };
+        let spec = RuntimeSpec { cwd: format!("/proc/self/fd/{number}"), ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
         assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Cwd));
     }
@@ -134,30 +105,16 @@ async fn container_cannot_overwrite_the_runtime() {
         init: true,
         // The profile denies access to PID 1, which has none.
         without_apparmor: true,
-        capabilities: CapabilityChanges {
-            add: vec!["ALL".into()],
-            drop: Vec::new(),
-        },
+        capabilities: CapabilityChanges { add: vec!["ALL".into()], drop: Vec::new() },
         ..host.sh(
             "readlink /proc/1/exe; (echo x > /proc/1/exe) 2>&1; head -c 4 /proc/1/exe | tail -c 3",
         )
     };
     let run = host.run(&spec).await;
     let is_visible = host.options.userns_remap.is_none();
-    assert_eq!(
-        run.stdout.starts_with("/memfd:swarm-shim (deleted)\n"),
-        is_visible,
-        "{run:?}"
-    );
-    let refused = [
-        "Text file busy",
-        "Operation not permitted",
-        "Permission denied",
-    ];
-    assert!(
-        refused.iter().any(|words| run.stdout.contains(words)),
-        "{run:?}"
-    );
+    assert_eq!(run.stdout.starts_with("/memfd:swarm-shim (deleted)\n"), is_visible, "{run:?}");
+    let refused = ["Text file busy", "Operation not permitted", "Permission denied"];
+    assert!(refused.iter().any(|words| run.stdout.contains(words)), "{run:?}");
     assert_eq!(run.stdout.ends_with("ELF\n"), is_visible, "{run:?}");
     let run = host.try_run(&host.command(&["evil"])).await;
     // Whatever the result is, the next container uses an unmodified shim.
@@ -183,22 +140,11 @@ async fn masked_files_are_empty_with_any_image() {
 #[tokio::test]
 async fn special_and_endless_user_files_are_rejected() {
     let Some(host) = Host::new() else { return };
-    for (index, target) in ["/dev/zero", "/dev/stdin", "/proc/self/exe"]
-        .into_iter()
-        .enumerate()
-    {
+    for (index, target) in ["/dev/zero", "/dev/stdin", "/proc/self/exe"].into_iter().enumerate() {
         let layers = layer(&host, &format!("passwd-{index}"), &[("etc/passwd", target)]);
-        let spec = RuntimeSpec {
-            layers,
-            user: "web".into(),
-            ..host.sh("id")
-        };
+        let spec = RuntimeSpec { layers, user: "web".into(), ..host.sh("id") };
         let error = host.try_run(&spec).await.unwrap_err();
-        assert_eq!(
-            error.fault().map(|fault| fault.step),
-            Some(Step::User),
-            "{error}"
-        );
+        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::User), "{error}");
     }
 }
 
@@ -219,10 +165,7 @@ async fn numeric_users_are_numbers() {
         ("1:4294967296", None),
         ("-1", None),
     ] {
-        let spec = RuntimeSpec {
-            user: user.into(),
-            ..host.sh("echo $(id -u) $(id -g) $(id -G)")
-        };
+        let spec = RuntimeSpec { user: user.into(), ..host.sh("echo $(id -u) $(id -g) $(id -G)") };
         let run = host.try_run(&spec).await.ok();
         assert_eq!(run.map(|run| run.stdout).as_deref(), expected, "{user}");
     }
@@ -256,10 +199,7 @@ async fn inheritable_capabilities_are_empty() {
     for user in ["", "web"] {
         let spec = RuntimeSpec {
             user: user.into(),
-            capabilities: CapabilityChanges {
-                add: vec!["ALL".into()],
-                drop: vec![],
-            },
+            capabilities: CapabilityChanges { add: vec!["ALL".into()], drop: vec![] },
             ..host.sh("grep -E 'Cap(Inh|Amb)' /proc/self/status | tr -d '0\\t\\n'")
         };
         assert_eq!(host.run(&spec).await.stdout, "CapInh:CapAmb:\n", "{user:?}");
@@ -302,30 +242,16 @@ async fn concurrent_symlink_changes_cannot_escape_the_root() {
         },
         readonly: false,
     };
-    let source = MountSource::Tmpfs {
-        size_bytes: None,
-        mode: None,
-    };
-    let below = RuntimeMount {
-        target: "/volume/a/below".into(),
-        source,
-        readonly: false,
-    };
-    let spec = RuntimeSpec {
-        mounts: vec![bind("/volume"), below],
-        ..host.sh("true")
-    };
+    let source = MountSource::Tmpfs { size_bytes: None, mode: None };
+    let below = RuntimeMount { target: "/volume/a/below".into(), source, readonly: false };
+    let spec = RuntimeSpec { mounts: vec![bind("/volume"), below], ..host.sh("true") };
     for _ in 0..30 {
         // The container may fail because of the race, but must not change the host.
         let _ = host.try_run(&spec).await;
     }
     stop.store(true, Ordering::Relaxed);
     assert!(racer.join().unwrap() > 100, "the race took place");
-    assert_eq!(
-        std::fs::read_dir(&outside).unwrap().count(),
-        0,
-        "no file was created outside"
-    );
+    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "no file was created outside");
     assert!(!host.has_mounts());
 }
 
@@ -336,10 +262,7 @@ async fn fork_bomb_ends_with_its_container() {
                   (trap '' TERM HUP INT; while :; do sleep 0.01 & wait; done) & \
                   i=$((i+1)); done; sleep 1000";
     let container = host.start("crowd", &host.sh(script)).await;
-    let dir = host
-        .cgroups("crowd")
-        .into_iter()
-        .find(|dir| dir.join("cgroup.procs").exists());
+    let dir = host.cgroups("crowd").into_iter().find(|dir| dir.join("cgroup.procs").exists());
     let procs = dir.expect("a cgroup").join("cgroup.procs");
     let count = || std::fs::read_to_string(&procs).map_or(0, |text| text.lines().count());
     until("a crowd", async || count() > 30).await;

@@ -18,31 +18,11 @@ fn field<'a>(status: &'a str, name: &str) -> &'a str {
 async fn user_and_groups_are_read_from_the_image() {
     let Some(host) = Host::new() else { return };
     for (user, additional, expected) in [
-        (
-            "",
-            &[][..],
-            "uid=0(root) gid=0(root) groups=0(root)\n/root\n",
-        ),
-        (
-            "web",
-            &[],
-            "uid=1000(web) gid=1001(web) groups=33(www),1001(web)\n/srv\n",
-        ),
-        (
-            "1000",
-            &[],
-            "uid=1000(web) gid=1001(web) groups=33(www),1001(web)\n/srv\n",
-        ),
-        (
-            "web:www",
-            &[],
-            "uid=1000(web) gid=33(www) groups=33(www)\n/srv\n",
-        ),
-        (
-            "4242:77",
-            &["www"],
-            "uid=4242 gid=77 groups=33(www),77\n/\n",
-        ),
+        ("", &[][..], "uid=0(root) gid=0(root) groups=0(root)\n/root\n"),
+        ("web", &[], "uid=1000(web) gid=1001(web) groups=33(www),1001(web)\n/srv\n"),
+        ("1000", &[], "uid=1000(web) gid=1001(web) groups=33(www),1001(web)\n/srv\n"),
+        ("web:www", &[], "uid=1000(web) gid=33(www) groups=33(www)\n/srv\n"),
+        ("4242:77", &["www"], "uid=4242 gid=77 groups=33(www),77\n/\n"),
     ] {
         let spec = RuntimeSpec {
             user: user.into(),
@@ -52,20 +32,10 @@ async fn user_and_groups_are_read_from_the_image() {
         let run = host.run(&spec).await;
         assert_eq!(run.stdout, expected, "{user}");
     }
-    let spec = RuntimeSpec {
-        user: "nobody".into(),
-        ..host.sh("id")
-    };
+    let spec = RuntimeSpec { user: "nobody".into(), ..host.sh("id") };
     let error = host.try_run(&spec).await.unwrap_err();
-    assert_eq!(
-        error.fault().map(|fault| fault.step),
-        Some(Step::User),
-        "{error}"
-    );
-    assert!(
-        host.runtime.list().unwrap().is_empty(),
-        "a failure leaves no resources"
-    );
+    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::User), "{error}");
+    assert!(host.runtime.list().unwrap().is_empty(), "a failure leaves no resources");
 }
 
 #[tokio::test]
@@ -83,10 +53,7 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
     assert_eq!(field(&run.stdout, "Seccomp:"), "2");
 
     let changed = RuntimeSpec {
-        capabilities: CapabilityChanges {
-            add: names(&["NET_ADMIN"]),
-            drop: names(&["ALL"]),
-        },
+        capabilities: CapabilityChanges { add: names(&["NET_ADMIN"]), drop: names(&["ALL"]) },
         no_new_privileges: true,
         seccomp: Seccomp::Unconfined,
         ..host.sh(status)
@@ -97,10 +64,7 @@ async fn capabilities_seccomp_and_privileges_match_the_spec() {
     assert_eq!(field(&run.stdout, "NoNewPrivs:"), "1");
     assert_eq!(field(&run.stdout, "Seccomp:"), "0");
 
-    let user = RuntimeSpec {
-        user: "web".into(),
-        ..host.sh(status)
-    };
+    let user = RuntimeSpec { user: "web".into(), ..host.sh(status) };
     let run = host.run(&user).await;
     assert_eq!(field(&run.stdout, "CapPrm:"), "0000000000000000");
     assert_eq!(field(&run.stdout, "CapEff:"), "0000000000000000");
@@ -123,16 +87,10 @@ async fn seccomp_profile_follows_capabilities() {
     let script = "mount -t tmpfs none /bin && echo mounted; mknod /n c 1 3 && echo made; \
                   sethostname 2>/dev/null; hostname other && echo renamed; cat /proc/self/uid_map";
     let run = host.run(&host.sh(script)).await;
-    assert!(
-        !run.stdout.contains("mounted") && !run.stdout.contains("renamed"),
-        "{run:?}"
-    );
+    assert!(!run.stdout.contains("mounted") && !run.stdout.contains("renamed"), "{run:?}");
     assert!(run.stdout.contains("made"), "{run:?}");
     let admin = RuntimeSpec {
-        capabilities: CapabilityChanges {
-            add: names(&["SYS_ADMIN"]),
-            drop: Vec::new(),
-        },
+        capabilities: CapabilityChanges { add: names(&["SYS_ADMIN"]), drop: Vec::new() },
         without_apparmor: true,
         ..host.sh("mkdir /x && mount -t tmpfs none /x && echo mounted; hostname other && hostname")
     };
@@ -146,14 +104,9 @@ async fn devices_outside_the_list_cannot_be_opened() {
     // The memory device. A container can create its node but not open it, even with all
     // capabilities.
     let spec = RuntimeSpec {
-        capabilities: CapabilityChanges {
-            add: names(&["ALL"]),
-            drop: Vec::new(),
-        },
-        ..host.sh(
-            "mknod /mem c 1 1 && echo made; head -c 1 /mem && echo read; \
-                   head -c 1 /dev/zero >/dev/null && echo zero",
-        )
+        capabilities: CapabilityChanges { add: names(&["ALL"]), drop: Vec::new() },
+        ..host.sh("mknod /mem c 1 1 && echo made; head -c 1 /mem && echo read; \
+                   head -c 1 /dev/zero >/dev/null && echo zero")
     };
     let run = host.run(&spec).await;
     assert_eq!(run.stdout, "made\nzero\n", "{run:?}");
@@ -163,27 +116,16 @@ async fn devices_outside_the_list_cannot_be_opened() {
 #[tokio::test]
 async fn ulimits_are_set_and_unknown_ones_rejected() {
     let Some(host) = Host::new() else { return };
-    let limit = |name: &str, soft, hard| Rlimit {
-        name: name.into(),
-        soft,
-        hard,
-    };
+    let limit = |name: &str, soft, hard| Rlimit { name: name.into(), soft, hard };
     let spec = RuntimeSpec {
         rlimits: vec![limit("nofile", 100, 200), limit("core", 0, u64::MAX)],
         ..host.sh("ulimit -Sn; ulimit -Hn; ulimit -Sc; ulimit -Hc")
     };
     assert_eq!(host.run(&spec).await.stdout, "100\n200\n0\nunlimited\n");
     for bad in [limit("speed", 1, 1), limit("nofile", 2, 1)] {
-        let spec = RuntimeSpec {
-            rlimits: vec![bad],
-            ..host.sh("true")
-        };
+        let spec = RuntimeSpec { rlimits: vec![bad], ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
-        assert_eq!(
-            error.fault().map(|fault| fault.step),
-            Some(Step::Rlimit),
-            "{error}"
-        );
+        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Rlimit), "{error}");
     }
 }
 

@@ -18,20 +18,12 @@ fn bind(source: &Path, target: &str, readonly: bool) -> RuntimeMount {
         writable_below: false,
         relabel: Default::default(),
     };
-    RuntimeMount {
-        target: target.into(),
-        source,
-        readonly,
-    }
+    RuntimeMount { target: target.into(), source, readonly }
 }
 
 fn tmpfs(target: &str, size_bytes: Option<u64>, mode: Option<u32>) -> RuntimeMount {
     let source = MountSource::Tmpfs { size_bytes, mode };
-    RuntimeMount {
-        target: target.into(),
-        source,
-        readonly: false,
-    }
+    RuntimeMount { target: target.into(), source, readonly: false }
 }
 
 #[tokio::test]
@@ -46,15 +38,8 @@ async fn container_has_its_own_namespaces() {
         let outside = std::fs::read_link(format!("/proc/self/ns/{kind}")).unwrap();
         assert_ne!(outside.to_str(), Some(*inside), "{kind}");
     }
-    assert_eq!(
-        lines[6..8],
-        ["/", "1"],
-        "its cgroups are root cgroups, and its PID is 1"
-    );
-    let shared = RuntimeSpec {
-        network: Namespace::Host,
-        ..host.sh(script)
-    };
+    assert_eq!(lines[6..8], ["/", "1"], "its cgroups are root cgroups, and its PID is 1");
+    let shared = RuntimeSpec { network: Namespace::Host, ..host.sh(script) };
     let run = host.run(&shared).await;
     let outside = std::fs::read_link("/proc/self/ns/net").unwrap();
     assert_eq!(run.stdout.lines().nth(2), outside.to_str());
@@ -64,9 +49,7 @@ async fn container_has_its_own_namespaces() {
 async fn signal_handlers_and_mask_are_reset() {
     let Some(host) = Host::new() else { return };
     // Shells ignore some signals themselves.
-    let run = host
-        .run(&host.command(&["grep", "^Sig[BIC]", "/proc/self/status"]))
-        .await;
+    let run = host.run(&host.command(&["grep", "^Sig[BIC]", "/proc/self/status"])).await;
     let zeros = "0000000000000000";
     let expected = format!("SigBlk:\t{zeros}\nSigIgn:\t{zeros}\nSigCgt:\t{zeros}\n");
     assert_eq!(run.stdout, expected);
@@ -79,39 +62,19 @@ async fn network_of_another_process_can_be_joined() {
     let namespace = format!("/proc/{}/ns/net", first.pid());
     let expected = std::fs::read_link(&namespace).unwrap();
     let network = Namespace::Join(namespace.into());
-    let run = host
-        .run(&RuntimeSpec {
-            network,
-            ..host.sh("readlink /proc/self/ns/net")
-        })
-        .await;
+    let run = host.run(&RuntimeSpec { network, ..host.sh("readlink /proc/self/ns/net") }).await;
     assert_eq!(run.stdout.trim(), expected.to_str().unwrap());
     let network = Namespace::Join("/nonexistent".into());
-    let error = host
-        .try_run(&RuntimeSpec {
-            network,
-            ..host.sh("true")
-        })
-        .await
-        .unwrap_err();
-    assert_eq!(
-        error.fault().map(|fault| fault.step),
-        Some(Step::Network),
-        "{error}"
-    );
+    let error = host.try_run(&RuntimeSpec { network, ..host.sh("true") }).await.unwrap_err();
+    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Network), "{error}");
     with_timeout(first.remove()).await.unwrap();
 }
 
 #[tokio::test]
 async fn own_network_has_a_working_loopback() {
     let Some(host) = Host::new() else { return };
-    let run = host
-        .run(&host.sh("cat /sys/class/net/lo/operstate; ls /sys/class/net"))
-        .await;
-    assert_eq!(
-        run.stdout, "unknown\nlo\n",
-        "an interface without carrier detection that is up"
-    );
+    let run = host.run(&host.sh("cat /sys/class/net/lo/operstate; ls /sys/class/net")).await;
+    assert_eq!(run.stdout, "unknown\nlo\n", "an interface without carrier detection that is up");
 }
 
 #[tokio::test]
@@ -126,15 +89,9 @@ async fn writes_do_not_change_the_image() {
         ..host.sh("cat /etc/motd; echo changed > /etc/motd; rm /etc/group; cat /etc/motd")
     };
     assert_eq!(host.run(&spec).await.stdout, "topchanged\n");
-    assert_eq!(
-        std::fs::read_to_string(top.join("etc/motd")).unwrap(),
-        "top"
-    );
+    assert_eq!(std::fs::read_to_string(top.join("etc/motd")).unwrap(), "top");
     assert!(host.image.join("etc/group").exists());
-    let missing = RuntimeSpec {
-        layers: vec!["/nonexistent".into()],
-        ..host.sh("true")
-    };
+    let missing = RuntimeSpec { layers: vec!["/nonexistent".into()], ..host.sh("true") };
     let error = host.try_run(&missing).await.unwrap_err();
     assert!(error.to_string().contains("/nonexistent"), "{error}");
 }
@@ -149,11 +106,7 @@ async fn readonly_root_leaves_mounts_writable() {
     };
     let run = host.run(&spec).await;
     assert_eq!(run.stdout, "ok\n", "{run:?}");
-    assert_eq!(
-        run.stderr.matches("Read-only file system").count(),
-        2,
-        "{run:?}"
-    );
+    assert_eq!(run.stderr.matches("Read-only file system").count(), 2, "{run:?}");
 }
 
 #[tokio::test]
@@ -178,28 +131,11 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
     };
     let run = host.run(&spec).await;
     let lines: Vec<_> = run.stdout.lines().collect();
-    assert_eq!(
-        lines[..4],
-        ["750", "tmpfs 1024", "of the machine", "of the machine"],
-        "{run:?}"
-    );
-    assert!(
-        lines[4..].contains(&"/data rw,nosuid,nodev,noexec,relatime"),
-        "{run:?}"
-    );
-    assert!(
-        lines[4..].iter().any(|line| line.starts_with("/fixed ro,")),
-        "{run:?}"
-    );
-    assert_eq!(
-        run.stderr.matches("Read-only file system").count(),
-        2,
-        "{run:?}"
-    );
-    assert_eq!(
-        std::fs::read_to_string(shared.join("new")).unwrap(),
-        "new\n"
-    );
+    assert_eq!(lines[..4], ["750", "tmpfs 1024", "of the machine", "of the machine"], "{run:?}");
+    assert!(lines[4..].contains(&"/data rw,nosuid,nodev,noexec,relatime"), "{run:?}");
+    assert!(lines[4..].iter().any(|line| line.starts_with("/fixed ro,")), "{run:?}");
+    assert_eq!(run.stderr.matches("Read-only file system").count(), 2, "{run:?}");
+    assert_eq!(std::fs::read_to_string(shared.join("new")).unwrap(), "new\n");
     assert!(!shared.join("x").exists());
     for (mount, words) in [
         (bind(Path::new("/nonexistent"), "/x", false), "/nonexistent"),
@@ -208,16 +144,9 @@ async fn tmpfs_and_bind_mounts_have_their_options() {
         (tmpfs("/", None, None), "root directory"),
         (tmpfs("/bin/sh/x", None, None), "Not a directory"),
     ] {
-        let spec = RuntimeSpec {
-            mounts: vec![mount],
-            ..host.sh("true")
-        };
+        let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("true") };
         let error = host.try_run(&spec).await.unwrap_err();
-        assert_eq!(
-            error.fault().map(|fault| fault.step),
-            Some(Step::Mount),
-            "{error}"
-        );
+        assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount), "{error}");
         assert!(error.to_string().contains(words), "{error}");
     }
 }
@@ -245,10 +174,7 @@ async fn readonly_bind_includes_submounts() {
             writable_below: false,
             relabel: Default::default(),
         };
-        let spec = RuntimeSpec {
-            mounts: vec![mount],
-            ..host.sh("touch /lent/below/x; true")
-        };
+        let spec = RuntimeSpec { mounts: vec![mount], ..host.sh("touch /lent/below/x; true") };
         match host.try_run(&spec).await {
             Ok(run) if recursive => assert!(run.stderr.contains(expected), "{run:?}"),
             // Without nested mounts, the layer's read-only directory is visible.
@@ -256,11 +182,7 @@ async fn readonly_bind_includes_submounts() {
             // Old kernels can only clone mounts of the current namespace, and the error must say
             // so.
             Err(error) => {
-                assert_eq!(
-                    error.fault().map(|fault| fault.step),
-                    Some(Step::Mount),
-                    "{error}"
-                );
+                assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount), "{error}");
             }
         }
     }
@@ -277,21 +199,14 @@ async fn kernel_paths_are_masked_or_readonly() {
     let run = host.run(&host.sh(script)).await;
     let refused = run.stdout.matches("Read-only file system").count();
     assert!(refused >= 1, "{run:?}");
-    assert_eq!(
-        run.stdout.trim().lines().count(),
-        refused,
-        "unexpected entries: {run:?}"
-    );
+    assert_eq!(run.stdout.trim().lines().count(), refused, "unexpected entries: {run:?}");
     // A part of each processor's directory. Emulated processors have no `thermal_throttle`.
     let spec = RuntimeSpec {
         masked_paths: vec!["/sys/devices/system/cpu/*/topology".into()],
         ..host.sh("find /sys/devices/system/cpu/cpu0/topology")
     };
     let run = host.run(&spec).await;
-    assert_eq!(
-        run.stdout, "/sys/devices/system/cpu/cpu0/topology\n",
-        "{run:?}"
-    );
+    assert_eq!(run.stdout, "/sys/devices/system/cpu/cpu0/topology\n", "{run:?}");
     // The same applies with all capabilities.
     let spec = RuntimeSpec {
         capabilities: runtime::spec::CapabilityChanges {
@@ -307,19 +222,13 @@ async fn kernel_paths_are_masked_or_readonly() {
 async fn namespaced_sysctls_can_be_set() {
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("cat /proc/sys/net/core/somaxconn /proc/sys/kernel/shmmni");
-    spec.sysctls
-        .insert("net.core.somaxconn".into(), "77".into());
+    spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
     spec.sysctls.insert("kernel.shmmni".into(), "88".into());
     assert_eq!(host.run(&spec).await.stdout, "77\n88\n");
     let mut spec = host.sh("true");
-    spec.sysctls
-        .insert("kernel.core_pattern".into(), "|/evil".into());
+    spec.sysctls.insert("kernel.core_pattern".into(), "|/evil".into());
     let error = host.try_run(&spec).await.unwrap_err();
-    assert_eq!(
-        error.fault().map(|fault| fault.step),
-        Some(Step::Sysctl),
-        "{error}"
-    );
+    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Sysctl), "{error}");
 }
 
 #[tokio::test]
@@ -341,10 +250,7 @@ async fn hosts_and_resolv_conf_match_the_spec() {
     let run = host.run(&spec).await;
     let expected = "127.0.0.1\tme\n10.1.2.3\tdb\nnameserver 127.0.0.11\noptions ndots:0\nok\n";
     assert_eq!(run.stdout, expected);
-    let machine = RuntimeSpec {
-        network: Namespace::Host,
-        ..host.sh("cat /etc/hosts; hostname")
-    };
+    let machine = RuntimeSpec { network: Namespace::Host, ..host.sh("cat /etc/hosts; hostname") };
     let run = host.run(&machine).await;
     let hosts = std::fs::read_to_string("/etc/hosts").unwrap();
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
@@ -369,8 +275,5 @@ async fn container_inherits_no_host_resources() {
     assert_eq!(run.stdout.lines().count(), 4, "{run:?}");
     let run = host.run(&host.sh("cat /proc/self/mountinfo")).await;
     assert!(!run.stdout.contains(" /old"), "{run:?}");
-    assert!(
-        run.stdout.lines().all(|line| !line.contains("shared:")),
-        "{run:?}"
-    );
+    assert!(run.stdout.lines().all(|line| !line.contains("shared:")), "{run:?}");
 }

@@ -24,9 +24,6 @@ impl Lease {
         if result == -1 {
             return Err(std::io::Error::last_os_error());
         }
-        Ok(Self {
-            _file: file,
-            _requests: requests,
-        })
+        Ok(Self { _file: file, _requests: requests })
     }
 }

@@ -23,10 +23,7 @@ async fn memory_limit_is_reported_as_out_of_memory() {
     };
     let run = host.run(&eater).await;
     assert!(run.status.oom_killed, "{run:?}");
-    let fits = RuntimeSpec {
-        resources,
-        ..host.sh("echo fine")
-    };
+    let fits = RuntimeSpec { resources, ..host.sh("echo fine") };
     let run = host.run(&fits).await;
     assert_eq!((run.status.code, run.status.oom_killed), (0, false));
 }
@@ -41,34 +38,17 @@ async fn memory_limit_applies_to_the_init_process() {
     };
     // Doubles a shell variable until the memory is exhausted.
     let script = "x=0123456789; while :; do x=$x$x; done";
-    let run = host
-        .run(&RuntimeSpec {
-            resources,
-            ..host.sh(script)
-        })
-        .await;
-    assert_eq!(
-        (run.status.code, run.status.signal),
-        (137, Some(9)),
-        "{run:?}"
-    );
+    let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
+    assert_eq!((run.status.code, run.status.signal), (137, Some(9)), "{run:?}");
     assert!(run.status.oom_killed);
 }
 
 #[tokio::test]
 async fn pids_limit_is_enforced() {
     let Some(host) = Host::new() else { return };
-    let resources = Resources {
-        pids_max: Some(5),
-        ..Resources::default()
-    };
+    let resources = Resources { pids_max: Some(5), ..Resources::default() };
     let script = "i=0; while [ $i -lt 20 ]; do sleep 30 & i=$((i+1)); done; echo unreached";
-    let run = host
-        .run(&RuntimeSpec {
-            resources,
-            ..host.sh(script)
-        })
-        .await;
+    let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
     assert!(
         run.stderr.contains("can't fork") || run.stderr.contains("Resource temporarily"),
         "{run:?}"
@@ -96,12 +76,7 @@ async fn container_reads_its_own_limits() {
                       echo 1 > pids.max";
         (script, "50000 100000\n59")
     };
-    let run = host
-        .run(&RuntimeSpec {
-            resources,
-            ..host.sh(script)
-        })
-        .await;
+    let run = host.run(&RuntimeSpec { resources, ..host.sh(script) }).await;
     let expected = format!("{cpu}\n{}\n50\n", 64 << 20);
     assert_eq!(run.stdout, expected, "{run:?}");
     assert!(run.stderr.contains("Read-only file system"), "{run:?}");
@@ -110,22 +85,10 @@ async fn container_reads_its_own_limits() {
 #[tokio::test]
 async fn invalid_limits_create_no_resources() {
     let Some(host) = Host::new() else { return };
-    let resources = Resources {
-        memory_bytes: Some(1),
-        ..Resources::default()
-    };
-    let spec = RuntimeSpec {
-        resources,
-        ..host.sh("true")
-    };
-    let error = with_timeout(host.runtime.create("c", &spec))
-        .await
-        .unwrap_err();
-    assert_eq!(
-        error.fault().map(|fault| fault.step),
-        Some(Step::Cgroup),
-        "{error}"
-    );
+    let resources = Resources { memory_bytes: Some(1), ..Resources::default() };
+    let spec = RuntimeSpec { resources, ..host.sh("true") };
+    let error = with_timeout(host.runtime.create("c", &spec)).await.unwrap_err();
+    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Cgroup), "{error}");
     assert!(host.cgroups("c").is_empty());
     assert!(!host.options.state_dir.join("c").exists());
 }
@@ -181,15 +144,9 @@ async fn containers_leave_resources_for_the_host() {
     let total: u64 = total.parse::<u64>().unwrap() * 1024;
     let memory = read("memory.limit_in_bytes").or_else(|| read("memory.max"));
     if let (Some(memory), Some(pids)) = (memory, read("pids.max")) {
-        assert!(
-            (total / 2..=total - (128 << 20)).contains(&memory),
-            "{memory} of {total}"
-        );
+        assert!((total / 2..=total - (128 << 20)).contains(&memory), "{memory} of {total}");
         let allowed = std::fs::read_to_string("/proc/sys/kernel/threads-max").unwrap();
-        assert!(
-            pids < allowed.trim().parse().unwrap(),
-            "{pids} of {allowed}"
-        );
+        assert!(pids < allowed.trim().parse().unwrap(), "{pids} of {allowed}");
     } else {
         skip("no memory and pids controllers");
     }

@@ -42,37 +42,24 @@ async fn container_runs_again_with_its_files_and_logs() {
     }
     // A failed start keeps the files too.
     let missing = host.command(&["/missing"]);
-    let restarted = host
-        .runtime
-        .restart("c", &missing, ContainerSecrets::default());
+    let restarted = host.runtime.restart("c", &missing, ContainerSecrets::default());
     let container = with_timeout(restarted).await.unwrap();
     assert!(with_timeout(container.start()).await.is_err());
     with_timeout(container.wait()).await.unwrap();
     assert_eq!(
-        std::fs::read_to_string(host.runtime.files_dir("c").join("runs"))
-            .unwrap()
-            .lines()
-            .count(),
+        std::fs::read_to_string(host.runtime.files_dir("c").join("runs")).unwrap().lines().count(),
         3
     );
 }
 
 fn namespace(container: &Container, kind: &str) -> Namespace {
-    Namespace::Join(PathBuf::from(format!(
-        "/proc/{}/ns/{kind}",
-        container.pid()
-    )))
+    Namespace::Join(PathBuf::from(format!("/proc/{}/ns/{kind}", container.pid())))
 }
 
 #[tokio::test]
 async fn containers_share_namespaces() {
     let Some(host) = Host::new() else { return };
-    let first = host
-        .start(
-            "first",
-            &host.sh("echo hello > /dev/shm/file; exec sleep 1000"),
-        )
-        .await;
+    let first = host.start("first", &host.sh("echo hello > /dev/shm/file; exec sleep 1000")).await;
     until("its file", async || {
         let root = PathBuf::from(format!("/proc/{}/root/dev/shm/file", first.pid()));
         std::fs::read_to_string(root).is_ok_and(|text| text == "hello\n")
@@ -86,11 +73,7 @@ async fn containers_share_namespaces() {
             .sh("cat /dev/shm/file; ps | grep -c '[s]leep 1000'; sleep 2000 & sleep 2000 & exit 3")
     };
     let run = host.run(&second).await;
-    assert_eq!(
-        (run.status.code, run.stdout.as_str()),
-        (3, "hello\n1\n"),
-        "{run:?}"
-    );
+    assert_eq!((run.status.code, run.stdout.as_str()), (3, "hello\n1\n"), "{run:?}");
     let processes = first.processes().unwrap();
     assert_eq!(processes, [first.pid()]);
     let alone = host.sh("ls /dev/shm | busybox wc -l; ps | grep -c '[s]leep'");
@@ -107,28 +90,18 @@ async fn container_shares_namespaces_of_the_host() {
         shares_hostname: true,
         ..host.sh(script)
     };
-    let output = std::process::Command::new("sh")
-        .args(["-c", script])
-        .output()
-        .unwrap();
+    let output = std::process::Command::new("sh").args(["-c", script]).output().unwrap();
     let expected = String::from_utf8(output.stdout).unwrap();
     let run = host.run(&shared).await;
     assert_eq!(run.stdout, expected, "{run:?}");
     let own = host.run(&host.sh(script)).await.stdout;
-    assert!(
-        own.lines()
-            .zip(expected.lines())
-            .all(|(own, host)| own != host),
-        "{own}"
-    );
+    assert!(own.lines().zip(expected.lines()).all(|(own, host)| own != host), "{own}");
 }
 
 #[tokio::test]
 async fn container_pauses_and_gets_new_limits() {
     let Some(host) = Host::new() else { return };
-    let container = host
-        .start("c", &host.sh("while :; do echo x; sleep 0.01; done"))
-        .await;
+    let container = host.start("c", &host.sh("while :; do echo x; sleep 0.01; done")).await;
     let lines = || read_log(&container.log_dir(), Stream::Stdout).len();
     until("output", async || lines() > 0).await;
     with_timeout(container.pause(true)).await.unwrap();
@@ -140,17 +113,12 @@ async fn container_pauses_and_gets_new_limits() {
     with_timeout(container.pause(false)).await.unwrap();
     until("more output", async || lines() > before).await;
 
-    let limits = Resources {
-        memory_bytes: Some(64 << 20),
-        pids_max: Some(77),
-        ..Resources::default()
-    };
+    let limits =
+        Resources { memory_bytes: Some(64 << 20), pids_max: Some(77), ..Resources::default() };
     with_timeout(container.update(limits)).await.unwrap();
     let read = |name: &str| {
         let cgroups = host.cgroups("c").into_iter();
-        cgroups
-            .filter_map(|dir| std::fs::read_to_string(dir.join(name)).ok())
-            .next()
+        cgroups.filter_map(|dir| std::fs::read_to_string(dir.join(name)).ok()).next()
     };
     assert_eq!(read("pids.max").unwrap(), "77\n");
     let memory = read("memory.max").or_else(|| read("memory.limit_in_bytes"));
@@ -180,11 +148,7 @@ async fn privileged_container_can_mount_and_write_to_sys() {
             .sh("mkdir /mnt && mount -t tmpfs tmpfs /mnt && grep -c ' /sys sysfs rw' /proc/mounts")
     };
     let run = host.run(&spec).await;
-    assert_eq!(
-        (run.status.code, run.stdout.as_str()),
-        (0, "1\n"),
-        "{run:?}"
-    );
+    assert_eq!((run.status.code, run.stdout.as_str()), (0, "1\n"), "{run:?}");
 }
 
 /// A small ext4 file system with project quotas.
@@ -196,18 +160,11 @@ impl QuotaDisk {
         let disk = Self(tempfile::tempdir().unwrap());
         let (image, root) = (disk.0.path().join("image"), disk.root());
         std::fs::create_dir(&root).unwrap();
-        std::fs::File::create(&image)
-            .unwrap()
-            .set_len(64 << 20)
-            .unwrap();
+        std::fs::File::create(&image).unwrap().set_len(64 << 20).unwrap();
         let is_done = |command: &mut Command| command.output().is_ok_and(|it| it.status.success());
         let options = ["-q", "-O", "quota,project"];
         let is_mounted = is_done(Command::new("mkfs.ext4").args(options).arg(&image))
-            && is_done(
-                Command::new("mount")
-                    .args(["-o", "loop,prjquota"])
-                    .args([&image, &root]),
-            );
+            && is_done(Command::new("mount").args(["-o", "loop,prjquota"]).args([&image, &root]));
         is_mounted.then_some(disk)
     }
 
@@ -233,10 +190,7 @@ async fn size_of_written_files_is_limited() {
         return;
     };
     let refused = host.try_run(&limited(&host)).await.unwrap_err().to_string();
-    assert!(
-        refused.contains("mounted with the option prjquota"),
-        "{refused}"
-    );
+    assert!(refused.contains("mounted with the option prjquota"), "{refused}");
     let Some(disk) = QuotaDisk::mount() else {
         return skip("the kernel has no project quotas");
     };
@@ -249,10 +203,7 @@ async fn size_of_written_files_is_limited() {
         // Before Linux 5.14.
         Err(error) => assert!(error.to_string().contains("not implemented"), "{error}"),
     }
-    let unlimited = RuntimeSpec {
-        storage_bytes: None,
-        ..limited(&host)
-    };
+    let unlimited = RuntimeSpec { storage_bytes: None, ..limited(&host) };
     assert_eq!(host.run(&unlimited).await.status.code, 0);
 }
 
@@ -260,10 +211,7 @@ async fn size_of_written_files_is_limited() {
 async fn container_has_the_requested_parent_cgroup() {
     let Some(host) = Host::new() else { return };
     let parent = format!("{}-tenant/a", host.options.cgroup_parent);
-    let spec = RuntimeSpec {
-        cgroup_parent: parent.clone(),
-        ..host.sh("exec sleep 1000")
-    };
+    let spec = RuntimeSpec { cgroup_parent: parent.clone(), ..host.sh("exec sleep 1000") };
     let container = host.start("c", &spec).await;
     let path = format!("/proc/{}/cgroup", container.pid());
     let cgroups = std::fs::read_to_string(path).unwrap();
@@ -296,10 +244,7 @@ async fn paused_container_continues_to_its_end() {
         with_timeout(container.pause(true)).await.unwrap();
         with_timeout(container.signal(libc::SIGKILL)).await.unwrap();
         let continued = with_timeout(container.pause(false)).await;
-        assert!(
-            matches!(continued, Ok(()) | Err(runtime::Error::Ended(_))),
-            "{continued:?}"
-        );
+        assert!(matches!(continued, Ok(()) | Err(runtime::Error::Ended(_))), "{continued:?}");
         with_timeout(container.remove()).await.unwrap();
     }
 }

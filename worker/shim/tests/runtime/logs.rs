@@ -19,9 +19,7 @@ fn journald(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
     LogOptions {
         receiver: Some(LogReceiver {
             address: LogAddress::Unix(socket.to_owned()),
-            format: LogFormat::Journald {
-                fields: fields.iter().map(field).collect(),
-            },
+            format: LogFormat::Journald { fields: fields.iter().map(field).collect() },
         }),
         ..LogOptions::default()
     }
@@ -30,9 +28,7 @@ fn journald(socket: &Path, fields: &[(&str, &str)]) -> LogOptions {
 /// The value of a field without line breaks.
 fn field<'m>(message: &'m str, name: &str) -> Option<&'m str> {
     let mut fields = message.lines().filter_map(|line| line.split_once('='));
-    fields
-        .find(|(other, _)| *other == name)
-        .map(|(_, value)| value)
+    fields.find(|(other, _)| *other == name).map(|(_, value)| value)
 }
 
 /// Number of lines that a notice in the files reports as dropped.
@@ -53,9 +49,7 @@ async fn files_use_limited_space() {
     let container = host.start("c", &spec).await;
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
     let files = std::fs::read_dir(container.log_dir()).unwrap();
-    let size: u64 = files
-        .map(|file| file.unwrap().metadata().unwrap().len())
-        .sum();
+    let size: u64 = files.map(|file| file.unwrap().metadata().unwrap().len()).sum();
     assert!(size > 128 << 10 && size <= 192 << 10, "{size} bytes");
     assert!(read_log(&container.log_dir(), Stream::Stdout).ends_with("\n300000\n"));
 }
@@ -94,10 +88,7 @@ async fn journald_receives_fields_and_large_messages() {
         }
         seen.sort();
         let expected = [("hello", "6"), ("oops", "3")];
-        assert_eq!(
-            seen,
-            expected.map(|(text, priority)| (text.into(), priority.into()))
-        );
+        assert_eq!(seen, expected.map(|(text, priority)| (text.into(), priority.into())));
     }
 }
 
@@ -112,9 +103,7 @@ async fn slow_server_delays_the_container_but_not_the_shim() {
     let socket = UnixDatagram::bind(&path).unwrap();
     let spec = runtime::RuntimeSpec {
         log: journald(&path, &[]),
-        ..host.sh(&format!(
-            "seq 1 {LINES} | sed 's/$/{padding}/'; touch /done"
-        ))
+        ..host.sh(&format!("seq 1 {LINES} | sed 's/$/{padding}/'; touch /done"))
     };
     let container = host.start("c", &spec).await;
     // The first message has arrived, so the server counts as reachable.
@@ -147,10 +136,7 @@ async fn non_blocking_mode_drops_and_counts_lines() {
     let socket = UnixDatagram::bind(&path).unwrap();
     let mut log = journald(&path, &[]);
     log.buffer_bytes = Some(64 << 10);
-    let spec = runtime::RuntimeSpec {
-        log,
-        ..host.sh(&format!("seq 1 {LINES}"))
-    };
+    let spec = runtime::RuntimeSpec { log, ..host.sh(&format!("seq 1 {LINES}")) };
     let container = host.start("c", &spec).await;
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
     socket.set_nonblocking(true).unwrap();
@@ -189,21 +175,13 @@ async fn non_blocking_files_do_not_wait_for_the_disk() {
     };
     signal(rustix::process::Signal::STOP);
     with_timeout(container.start()).await.unwrap();
-    until("the end of the output", async || {
-        dir.join("upper/done").exists()
-    })
-    .await;
+    until("the end of the output", async || dir.join("upper/done").exists()).await;
     signal(rustix::process::Signal::CONT);
     with_timeout(container.kill()).await.unwrap();
     with_timeout(container.wait()).await.unwrap();
-    let written = read_log(&container.log_dir(), Stream::Stdout)
-        .lines()
-        .count();
+    let written = read_log(&container.log_dir(), Stream::Stdout).lines().count();
     let dropped = dropped(&container.log_dir());
-    assert!(
-        written > 0 && dropped > 0,
-        "{written} written, {dropped} dropped"
-    );
+    assert!(written > 0 && dropped > 0, "{written} written, {dropped} dropped");
     assert_eq!(written + dropped, LINES);
 }
 
@@ -260,14 +238,8 @@ async fn complete_files_are_compressed() {
         let container = host.start(id, &spec).await;
         let dir = container.log_dir();
         let has = |name: &str| dir.join(name).exists();
-        until("a compressed file", async || {
-            has("0000000001.gz") && !has("0000000001")
-        })
-        .await;
-        until("all output", async || {
-            read_log(&dir, Stream::Stdout) == expected
-        })
-        .await;
+        until("a compressed file", async || has("0000000001.gz") && !has("0000000001")).await;
+        until("all output", async || read_log(&dir, Stream::Stdout) == expected).await;
         container.kill().await.unwrap();
     }
 }

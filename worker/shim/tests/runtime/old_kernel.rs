@@ -10,30 +10,14 @@ use std::process::Command;
 
 /// Applies to this thread, and to the threads and processes that it starts.
 fn remove_mount_setattr() {
-    let instruction = |code: u32, jf, k| libc::sock_filter {
-        code: code as u16,
-        jt: 0,
-        jf,
-        k,
-    };
+    let instruction = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
     let mut filter = [
         instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        instruction(
-            libc::BPF_JMP | libc::BPF_JEQ,
-            1,
-            libc::SYS_mount_setattr as u32,
-        ),
-        instruction(
-            libc::BPF_RET,
-            0,
-            libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32,
-        ),
+        instruction(libc::BPF_JMP | libc::BPF_JEQ, 1, libc::SYS_mount_setattr as u32),
+        instruction(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
         instruction(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
     ];
-    let program = libc::sock_fprog {
-        len: filter.len() as u16,
-        filter: filter.as_mut_ptr(),
-    };
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
     // SAFETY: the kernel copies the program, which is valid during the call.
     let result = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) };
@@ -44,13 +28,7 @@ fn remove_mount_setattr() {
 fn mounts_are_protected_without_mount_setattr() {
     let Some(host) = Host::new() else { return };
     remove_mount_setattr();
-    let file = ContentFile {
-        path: "a".into(),
-        uid: 0,
-        gid: 0,
-        mode: 0o600,
-        data: b"secret",
-    };
+    let file = ContentFile { path: "a".into(), uid: 0, gid: 0, mode: 0o600, data: b"secret" };
     let secrets = host.runtime.content_mount(&[file]).unwrap();
     let opened = openat(secrets, "a", OFlags::WRONLY, Mode::empty());
     assert_eq!(opened.err(), Some(Errno::ROFS));
@@ -63,15 +41,8 @@ fn mounts_are_protected_without_mount_setattr() {
         "files::files_of_exited",
         "old_kernel::read_only",
     ];
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(tests)
-        .output()
-        .unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stdout)
-    );
+    let output = Command::new(std::env::current_exe().unwrap()).args(tests).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
 #[tokio::test]
@@ -94,11 +65,7 @@ async fn read_only_bind_keeps_restrictions_and_ignores_covered_mounts() {
     };
     let script = "touch /m/new /m/file '/m/a b/new'; grep ^visible /proc/mounts";
     let spec = RuntimeSpec {
-        mounts: vec![RuntimeMount {
-            target: "/m".into(),
-            source,
-            readonly: true,
-        }],
+        mounts: vec![RuntimeMount { target: "/m".into(), source, readonly: true }],
         ..host.sh(script)
     };
     let run = host.run(&spec).await;

@@ -18,11 +18,9 @@ async fn program_runs_in_its_own_terminal() {
     let spec = RuntimeSpec {
         tty: true,
         user: "web".into(),
-        ..host.sh(
-            "[ -t 0 ] && [ -t 1 ] && [ -t 2 ] && echo terminal; readlink /proc/self/fd/0; \
+        ..host.sh("[ -t 0 ] && [ -t 1 ] && [ -t 2 ] && echo terminal; readlink /proc/self/fd/0; \
              (: < /dev/tty) && echo controlled; [ -c /dev/console ] && echo console; \
-             echo $TERM; echo late >&2; exit 3",
-        )
+             echo $TERM; echo late >&2; exit 3")
     };
     let run = host.run(&spec).await;
     assert_eq!(run.status.code, 3);
@@ -31,21 +29,14 @@ async fn program_runs_in_its_own_terminal() {
     let without_pts = RuntimeSpec {
         mounts: vec![RuntimeMount {
             target: "/dev/pts".into(),
-            source: MountSource::Tmpfs {
-                size_bytes: None,
-                mode: None,
-            },
+            source: MountSource::Tmpfs { size_bytes: None, mode: None },
             readonly: false,
         }],
         ..spec
     };
     // CVE-2025-52565: a terminal is never opened through a file of a volume or an image.
     let error = host.try_run(&without_pts).await.unwrap_err();
-    assert_eq!(
-        error.fault().map(|fault| fault.step),
-        Some(Step::Stdio),
-        "{error}"
-    );
+    assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Stdio), "{error}");
 }
 
 #[tokio::test]
@@ -54,10 +45,7 @@ async fn standard_input_is_empty_or_stays_open() {
     // `timeout` ends a program that waits for input.
     let script = "/bin/busybox timeout 1 cat; echo $?";
     assert_eq!(host.run(&host.sh(script)).await.stdout, "0\n");
-    let open = RuntimeSpec {
-        open_stdin: true,
-        ..host.sh(script)
-    };
+    let open = RuntimeSpec { open_stdin: true, ..host.sh(script) };
     assert_eq!(host.run(&open).await.stdout, "143\n");
 }
 
@@ -94,10 +82,7 @@ async fn devices_have_their_permissions() {
         let (node, rule) = disk(access);
         let spec = RuntimeSpec {
             devices: vec![node],
-            resources: Resources {
-                devices: vec![rule],
-                ..Resources::default()
-            },
+            resources: Resources { devices: vec![rule], ..Resources::default() },
             ..host.sh(script)
         };
         let run = host.run(&spec).await;
@@ -109,12 +94,7 @@ async fn devices_have_their_permissions() {
 #[tokio::test]
 async fn processors_swap_and_block_devices_are_limited() {
     let Some(host) = Host::new() else { return };
-    let limit = |kind, rate| IoLimit {
-        major: 7,
-        minor: 0,
-        kind,
-        rate,
-    };
+    let limit = |kind, rate| IoLimit { major: 7, minor: 0, kind, rate };
     let is_v1 = has_cgroup_v1();
     let resources = Resources {
         cpuset_cpus: "0".into(),
@@ -122,10 +102,7 @@ async fn processors_swap_and_block_devices_are_limited() {
         memory_bytes: Some(64 << 20),
         memory_and_swap_bytes: Some(u64::MAX),
         memory_swappiness: is_v1.then_some(10),
-        io_limits: vec![
-            limit(IoKind::ReadBytes, 1 << 20),
-            limit(IoKind::WriteOperations, 50),
-        ],
+        io_limits: vec![limit(IoKind::ReadBytes, 1 << 20), limit(IoKind::WriteOperations, 50)],
         ..Resources::default()
     };
     let (script, expected) = if is_v1 {
@@ -138,17 +115,11 @@ async fn processors_swap_and_block_devices_are_limited() {
         let expected = "1\n0\n0\nmax\n7:0 rbps=1048576 wbps=max riops=max wiops=50\n";
         (script, expected)
     };
-    let spec = RuntimeSpec {
-        resources: resources.clone(),
-        ..host.sh(script)
-    };
+    let spec = RuntimeSpec { resources: resources.clone(), ..host.sh(script) };
     assert_eq!(host.run(&spec).await.stdout, expected);
     // A weight is either set or reported as unsupported.
     let weighted = RuntimeSpec {
-        resources: Resources {
-            io_weight: Some(500),
-            ..resources
-        },
+        resources: Resources { io_weight: Some(500), ..resources },
         ..host.sh("cd /sys/fs/cgroup; grep -H . blkio/blkio.*weight io.*weight")
     };
     let run = host.run(&weighted).await;
@@ -212,21 +183,12 @@ async fn hooks_prepare_the_file_system() {
         ..host.sh("cat /copied; grep -c -e /old -e config.json /proc/self/mountinfo")
     };
     assert_eq!(host.run(&spec).await.stdout, "mounted\nhello\n0\n");
-    let failing = RuntimeSpec {
-        hooks: vec![hook("echo no driver; exit 5")],
-        ..host.sh("true")
-    };
+    let failing = RuntimeSpec { hooks: vec![hook("echo no driver; exit 5")], ..host.sh("true") };
     let error = host.try_run(&failing).await.unwrap_err();
-    assert!(
-        error.to_string().contains("exit code 5: no driver"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("exit code 5: no driver"), "{error}");
     let mut slow = hook("sleep 60");
     slow.timeout_seconds = Some(1);
-    let slow = RuntimeSpec {
-        hooks: vec![slow],
-        ..host.sh("true")
-    };
+    let slow = RuntimeSpec { hooks: vec![slow], ..host.sh("true") };
     let error = host.try_run(&slow).await.unwrap_err();
     assert!(error.to_string().contains("did not end in time"), "{error}");
 }
@@ -243,19 +205,14 @@ fn no_path_leaks_descriptors() {
     if !is_inside("options::no_path_leaks_descriptors", "true") {
         return;
     }
-    let executor = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
+    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
     executor.unwrap().block_on(async {
         let Some(host) = Host::new() else { return };
         let list = "ls /proc/self/fd | grep -v -x -e 0 -e 1 -e 2 -e 3; true";
         let (node, rule) = disk("r");
         let bad_mount = RuntimeMount {
             target: "/proc/x".into(),
-            source: MountSource::Tmpfs {
-                size_bytes: None,
-                mode: None,
-            },
+            source: MountSource::Tmpfs { size_bytes: None, mode: None },
             readonly: false,
         };
         let with = |change: &dyn Fn(&mut RuntimeSpec)| {
@@ -277,8 +234,7 @@ fn no_path_leaks_descriptors() {
             with(&|spec| spec.resources.memory_bytes = Some(1)),
             with(&|spec| spec.cwd = "/proc/self/fd/3".into()),
             with(&|spec| {
-                spec.sysctls
-                    .insert("kernel.core_pattern".into(), "x".into());
+                spec.sysctls.insert("kernel.core_pattern".into(), "x".into());
             }),
         ];
         // The first container initializes what stays open.
@@ -294,10 +250,7 @@ fn no_path_leaks_descriptors() {
             if let Ok(run) = host.try_run(spec).await {
                 assert_eq!(run.stdout, "", "inherited descriptors of {spec:?}");
             }
-            until(&format!("closed files after {spec:?}"), async || {
-                open_files() == before
-            })
-            .await;
+            until(&format!("closed files after {spec:?}"), async || open_files() == before).await;
         }
     });
 }

@@ -22,10 +22,7 @@ fn secrets_fit_with_large_pages() {
         for page in [16 << 10, 64 << 10] {
             // A tmpfs counts whole pages. The ramfs of older kernels has no size.
             let needed = count * bytes.next_multiple_of(page);
-            assert!(
-                size == 0 || size >= needed,
-                "{count} files of {bytes} bytes get {size}"
-            );
+            assert!(size == 0 || size >= needed, "{count} files of {bytes} bytes get {size}");
         }
     }
 }

@@ -13,17 +13,13 @@ use crate::harness::{Host, is_inside};
 /// Mounts a tmpfs of this process's mount namespace.
 fn mount(path: &str) {
     std::fs::create_dir_all(path).unwrap();
-    let mounted = Command::new("mount")
-        .args(["-t", "tmpfs", "none", path])
-        .status();
+    let mounted = Command::new("mount").args(["-t", "tmpfs", "none", path]).status();
     assert!(mounted.unwrap().success(), "{path}");
 }
 
 fn is_mounted(path: &str) -> bool {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-    mounts
-        .lines()
-        .any(|line| line.split(' ').nth(4) == Some(path))
+    mounts.lines().any(|line| line.split(' ').nth(4) == Some(path))
 }
 
 fn spec(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
@@ -39,10 +35,7 @@ fn spec(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
             },
             readonly: false,
         }],
-        capabilities: CapabilityChanges {
-            add: vec!["SYS_ADMIN".into()],
-            drop: vec![],
-        },
+        capabilities: CapabilityChanges { add: vec!["SYS_ADMIN".into()], drop: vec![] },
         without_apparmor: true,
         ..host.sh("sleep 1000")
     }
@@ -50,10 +43,7 @@ fn spec(host: &Host, path: &str, propagation: Propagation) -> RuntimeSpec {
 
 async fn exec(container: &Container, script: &str) -> String {
     let args = ["sh", "-c", script].map(String::from);
-    with_timeout(container.exec(&args, TIMEOUT))
-        .await
-        .unwrap()
-        .output
+    with_timeout(container.exec(&args, TIMEOUT)).await.unwrap().output
 }
 
 #[tokio::test]
@@ -76,24 +66,14 @@ async fn bind_mounts_propagate_as_requested() {
         assert_eq!(found.await.trim() == "1", appears_inside, "{propagation:?}");
         let script = format!("mkdir /data/{inner} && mount -t tmpfs none /data/{inner} && echo ok");
         assert_eq!(exec(&container, &script).await, "ok\n");
-        assert_eq!(
-            is_mounted(&format!("/mnt/{inner}")),
-            appears_outside,
-            "{propagation:?}"
-        );
+        assert_eq!(is_mounted(&format!("/mnt/{inner}")), appears_outside, "{propagation:?}");
         with_timeout(container.remove()).await.unwrap();
     }
     // Without a shared source, nothing would propagate.
     let private = host.dir.path().to_str().unwrap();
-    let error = host
-        .try_run(&spec(&host, private, Propagation::Shared))
-        .await
-        .unwrap_err();
+    let error = host.try_run(&spec(&host, private, Propagation::Shared)).await.unwrap_err();
     assert_eq!(error.fault().map(|fault| fault.step), Some(Step::Mount));
-    assert!(
-        error.to_string().contains("not on a shared mount"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("not on a shared mount"), "{error}");
 }
 
 #[tokio::test]
@@ -105,15 +85,12 @@ async fn mounts_below_a_read_only_bind_mount_can_be_writable() {
     let Some(host) = Host::new() else { return };
     mount("/mnt/below");
     assert!(Path::new("/mnt/below").exists());
-    for (recursive, writable_below, expected) in [
-        (true, false, ""),
-        (true, true, "below\n"),
-        (false, false, ""),
-    ] {
+    for (recursive, writable_below, expected) in
+        [(true, false, ""), (true, true, "below\n"), (false, false, "")]
+    {
         let mut spec = spec(&host, "/mnt", Propagation::Private);
-        spec.args = host
-            .sh("touch /data/x && echo top; touch /data/below/x && echo below; true")
-            .args;
+        spec.args =
+            host.sh("touch /data/x && echo top; touch /data/below/x && echo below; true").args;
         spec.mounts[0].readonly = true;
         spec.mounts[0].source = MountSource::Bind {
             path: "/mnt".into(),

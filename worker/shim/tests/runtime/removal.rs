@@ -30,10 +30,7 @@ async fn deep_tree_is_removed_with_its_container() {
     with_timeout(container.remove()).await.unwrap();
     assert!(!dir.exists());
     let trash = host.options.state_dir.join(".trash");
-    until("an empty trash", async || {
-        trash.read_dir().unwrap().next().is_none()
-    })
-    .await;
+    until("an empty trash", async || trash.read_dir().unwrap().next().is_none()).await;
 }
 
 #[tokio::test]
@@ -54,16 +51,11 @@ async fn deep_cgroups_are_removed_with_their_container() {
 /// daemon.
 #[tokio::test]
 async fn container_that_cannot_be_removed_is_moved_to_trash() {
-    if !is_inside(
-        "removal::container_that_cannot_be_removed_is_moved_to_trash",
-        "true",
-    ) {
+    if !is_inside("removal::container_that_cannot_be_removed_is_moved_to_trash", "true") {
         return;
     }
     let Some(host) = Host::new() else { return };
-    let container = host
-        .start("stuck", &host.sh("mkdir /busy; echo > /file"))
-        .await;
+    let container = host.start("stuck", &host.sh("mkdir /busy; echo > /file")).await;
     with_timeout(container.wait()).await.unwrap();
     let state_dir = host.options.state_dir.clone();
     let busy = state_dir.join("stuck/upper/busy");

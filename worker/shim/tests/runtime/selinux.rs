@@ -36,10 +36,7 @@ fn host() -> Option<Host> {
         return None;
     }
     let mut host = Host::new()?;
-    let options = RuntimeOptions {
-        selinux_enabled: true,
-        ..host.options.clone()
-    };
+    let options = RuntimeOptions { selinux_enabled: true, ..host.options.clone() };
     host.runtime = Runtime::new(options).unwrap();
     Some(host)
 }
@@ -54,11 +51,8 @@ async fn files_have_the_label_of_the_container() {
         path
     };
     let (bound, volume) = (dir("bound"), dir("volume"));
-    let mount = |target: &str, source| RuntimeMount {
-        target: target.to_owned(),
-        source,
-        readonly: false,
-    };
+    let mount =
+        |target: &str, source| RuntimeMount { target: target.to_owned(), source, readonly: false };
     let bind = MountSource::Bind {
         path: bound,
         propagation: Propagation::Private,
@@ -66,10 +60,7 @@ async fn files_have_the_label_of_the_container() {
         writable_below: false,
         relabel: Relabel::Private,
     };
-    let tmpfs = MountSource::Tmpfs {
-        size_bytes: None,
-        mode: None,
-    };
+    let tmpfs = MountSource::Tmpfs { size_bytes: None, mode: None };
     let spec = RuntimeSpec {
         mounts: vec![mount("/bound", bind), mount("/tmp", tmpfs)],
         volumes: vec![VolumeMount {
@@ -92,14 +83,8 @@ async fn files_have_the_label_of_the_container() {
         assert_eq!(parts(&label), ("container_file_t", level), "{path}");
     }
     for (path, expected) in [
-        (
-            host.image.join("bin/busybox"),
-            ("container_ro_file_t", "s0"),
-        ),
-        (
-            host.options.state_dir.join("a/upper"),
-            ("container_file_t", level),
-        ),
+        (host.image.join("bin/busybox"), ("container_ro_file_t", "s0")),
+        (host.options.state_dir.join("a/upper"), ("container_file_t", level)),
     ] {
         assert_eq!(parts(&label(&path)), expected, "{}", path.display());
     }
@@ -125,26 +110,14 @@ async fn processes_have_their_own_label_or_the_requested_one() {
         labels.push(own);
     }
     assert_ne!(labels[0], labels[1]);
-    let with = |selinux| RuntimeSpec {
-        selinux,
-        ..host.sh("cat /proc/self/attr/current")
-    };
-    let chosen = SelinuxContext {
-        level: "s0:c1,c2".to_owned(),
-        ..SelinuxContext::default()
-    };
+    let with = |selinux| RuntimeSpec { selinux, ..host.sh("cat /proc/self/attr/current") };
+    let chosen = SelinuxContext { level: "s0:c1,c2".to_owned(), ..SelinuxContext::default() };
     let run = host.run(&with(chosen)).await;
     assert!(run.stdout.contains(":container_t:s0:c1,c2"), "{run:?}");
-    let disabled = SelinuxContext {
-        disable: true,
-        ..SelinuxContext::default()
-    };
+    let disabled = SelinuxContext { disable: true, ..SelinuxContext::default() };
     let run = host.run(&with(disabled)).await;
     assert!(!run.stdout.contains("container_t"), "{run:?}");
-    let unknown = SelinuxContext {
-        kind: "no_such_type_t".to_owned(),
-        ..SelinuxContext::default()
-    };
+    let unknown = SelinuxContext { kind: "no_such_type_t".to_owned(), ..SelinuxContext::default() };
     let error = host.try_run(&with(unknown)).await.unwrap_err().to_string();
     assert!(error.contains("does not permit this label"), "{error}");
 }

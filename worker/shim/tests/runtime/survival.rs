@@ -15,27 +15,20 @@ use test_machine::{until, with_timeout};
 
 fn state(host: &Host, id: &str) -> ContainerProcesses {
     let dir = host.options.state_dir.join(id);
-    runtime::state::read(&dir, runtime::state::STATE_FILE)
-        .unwrap()
-        .expect("a state")
+    runtime::state::read(&dir, runtime::state::STATE_FILE).unwrap().expect("a state")
 }
 
 fn kill_9(process: Process) {
     assert!(process.exists());
-    let status = std::process::Command::new("kill")
-        .args(["-9", &process.pid.to_string()])
-        .status();
+    let status = std::process::Command::new("kill").args(["-9", &process.pid.to_string()]).status();
     assert!(status.unwrap().success());
 }
 
 fn is_gone(process: Process) -> bool {
     // A zombie counts as ended, because its new parent may be slow to reap it.
     !process.exists()
-        || std::fs::read_to_string(format!("/proc/{}/stat", process.pid)).is_ok_and(|stat| {
-            stat.rsplit(')')
-                .next()
-                .is_some_and(|rest| rest.starts_with(" Z"))
-        })
+        || std::fs::read_to_string(format!("/proc/{}/stat", process.pid))
+            .is_ok_and(|stat| stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z")))
 }
 
 #[tokio::test]
@@ -43,9 +36,7 @@ async fn containers_survive_their_daemon() {
     let Some(host) = Host::new() else { return };
     let script = "trap 'exit 4' TERM; echo up; while :; do sleep 0.01; done";
     let container = host.start("c", &host.sh(script)).await;
-    let waiting = with_timeout(host.runtime.create("waiting", &host.sh("exit 6")))
-        .await
-        .unwrap();
+    let waiting = with_timeout(host.runtime.create("waiting", &host.sh("exit 6"))).await.unwrap();
     let (pid, other) = (container.pid(), waiting.pid());
     drop((container, waiting));
 
@@ -53,29 +44,15 @@ async fn containers_survive_their_daemon() {
     let mut ids = later.list().unwrap();
     ids.sort();
     assert_eq!(ids, ["c", "waiting"]);
-    let container = with_timeout(later.attach("c"))
-        .await
-        .unwrap()
-        .expect("it is there");
+    let container = with_timeout(later.attach("c")).await.unwrap().expect("it is there");
     assert_eq!(container.pid(), pid);
     assert_eq!(container.phase().await.unwrap(), Phase::Running);
-    until("output", async || {
-        read_log(&container.log_dir(), Stream::Stdout) == "up\n"
-    })
-    .await;
-    let status = with_timeout(container.stop(15, Duration::from_secs(20)))
-        .await
-        .unwrap();
+    until("output", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
+    let status = with_timeout(container.stop(15, Duration::from_secs(20))).await.unwrap();
     assert_eq!(status.code, 4);
 
-    let waiting = with_timeout(later.attach("waiting"))
-        .await
-        .unwrap()
-        .expect("it is there");
-    assert_eq!(
-        (waiting.pid(), waiting.phase().await.unwrap()),
-        (other, Phase::Created)
-    );
+    let waiting = with_timeout(later.attach("waiting")).await.unwrap().expect("it is there");
+    assert_eq!((waiting.pid(), waiting.phase().await.unwrap()), (other, Phase::Created));
     with_timeout(waiting.start()).await.unwrap();
     assert_eq!(with_timeout(waiting.wait()).await.unwrap().code, 6);
     assert!(with_timeout(later.attach("none")).await.unwrap().is_none());
@@ -114,10 +91,7 @@ async fn containers_of_earlier_versions_are_controlled() {
             let error = refused.unwrap_err().to_string();
             assert!(error.contains("by an earlier version of swarmd"), "{error}");
         }
-        until("output", async || {
-            read_log(&container.log_dir(), Stream::Stdout) == "up\n"
-        })
-        .await;
+        until("output", async || read_log(&container.log_dir(), Stream::Stdout) == "up\n").await;
         let stopped = with_timeout(container.stop(15, Duration::from_secs(20))).await;
         assert_eq!(stopped.unwrap().code, 4);
         with_timeout(container.remove()).await.unwrap();
@@ -144,24 +118,16 @@ async fn requests_of_newer_daemons_fail_alone() {
 #[tokio::test]
 async fn exit_without_daemon_is_recorded() {
     let Some(host) = Host::new() else { return };
-    let container = host
-        .start("c", &host.sh("sleep 0.05; echo bye; exit 9"))
-        .await;
+    let container = host.start("c", &host.sh("sleep 0.05; echo bye; exit 9")).await;
     let shim = state(&host, "c").shim;
     drop(container);
     until("the shim to exit", async || is_gone(shim)).await;
     let later = Runtime::new(host.options.clone()).unwrap();
-    let container = with_timeout(later.attach("c"))
-        .await
-        .unwrap()
-        .expect("it is there");
+    let container = with_timeout(later.attach("c")).await.unwrap().expect("it is there");
     assert_eq!(container.exit_status().unwrap().expect("an exit").code, 9);
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 9);
     assert_eq!(read_log(&container.log_dir(), Stream::Stdout), "bye\n");
-    assert!(
-        host.cgroups("c").is_empty(),
-        "the shim has cleaned up automatically"
-    );
+    assert!(host.cgroups("c").is_empty(), "the shim has cleaned up automatically");
 }
 
 #[tokio::test]
@@ -178,10 +144,7 @@ async fn container_ends_with_its_shim() {
     kill_9(shim);
     let mut statuses = with_timeout(waiters.join_all()).await;
     let status = statuses.pop().expect("three");
-    assert!(
-        statuses.iter().all(|other| *other == status),
-        "all clients receive the same status"
-    );
+    assert!(statuses.iter().all(|other| *other == status), "all clients receive the same status");
     assert_eq!(status.code, 137);
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
     assert!(is_gone(init));
@@ -195,23 +158,15 @@ async fn container_ends_with_its_shim() {
 async fn dead_shim_is_cleaned_up_on_attach() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
-    let created = with_timeout(host.runtime.create("d", &host.sh("true")))
-        .await
-        .unwrap();
+    let created = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap();
     drop((container, created));
     let (running, created) = (state(&host, "c"), state(&host, "d"));
     kill_9(running.shim);
     kill_9(created.shim);
-    until("the shims' ends", async || {
-        is_gone(running.shim) && is_gone(created.shim)
-    })
-    .await;
+    until("the shims' ends", async || is_gone(running.shim) && is_gone(created.shim)).await;
     let later = Runtime::new(host.options.clone()).unwrap();
     for id in ["c", "d"] {
-        let container = with_timeout(later.attach(id))
-            .await
-            .unwrap()
-            .expect("it is there");
+        let container = with_timeout(later.attach(id)).await.unwrap().expect("it is there");
         let status = with_timeout(container.wait()).await.unwrap();
         assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
         assert!(host.cgroups(id).is_empty());
@@ -262,19 +217,13 @@ async fn flooded_shim_keeps_its_container() {
     let response = tokio::time::timeout(Duration::from_millis(100), container.phase()).await;
     assert!(response.is_err(), "it has to wait: {response:?}");
     drop(held);
-    assert_eq!(
-        with_timeout(container.phase()).await.unwrap(),
-        Phase::Running
-    );
+    assert_eq!(with_timeout(container.phase()).await.unwrap(), Phase::Running);
     // Invalid data closes only its own connection.
     use std::io::{Read, Write};
     let mut stream = std::os::unix::net::UnixStream::connect(&socket).unwrap();
     stream.write_all(b"{\"op\":\n").unwrap();
     assert_eq!(stream.read(&mut [0; 10]).unwrap(), 0);
-    assert_eq!(
-        with_timeout(container.phase()).await.unwrap(),
-        Phase::Running
-    );
+    assert_eq!(with_timeout(container.phase()).await.unwrap(), Phase::Running);
 }
 
 #[tokio::test]
@@ -284,10 +233,7 @@ async fn incomplete_container_is_cleaned_up() {
     let dir = host.options.state_dir.join("c");
     std::fs::create_dir(&dir).unwrap();
     std::fs::write(dir.join("made"), "").unwrap();
-    let container = with_timeout(host.runtime.attach("c"))
-        .await
-        .unwrap()
-        .expect("it is there");
+    let container = with_timeout(host.runtime.attach("c")).await.unwrap().expect("it is there");
     let status = with_timeout(container.wait()).await.unwrap();
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
     assert_eq!(container.pid(), 0);
@@ -308,10 +254,7 @@ async fn output_can_be_followed() {
     with_timeout(container.start()).await.unwrap();
     for number in 1..=400 {
         let record = with_timeout(follower.next()).await.unwrap();
-        assert_eq!(
-            String::from_utf8(record.text).unwrap(),
-            format!("line {number}")
-        );
+        assert_eq!(String::from_utf8(record.text).unwrap(), format!("line {number}"));
     }
     with_timeout(container.wait()).await.unwrap();
     assert_eq!(follower.try_next().unwrap(), None);
@@ -349,34 +292,18 @@ async fn full_disk_drops_output_and_keeps_container() {
     // It exits immediately.
     let script = "trap 'echo after; exit 4' TERM; echo before; sleep 1000 & wait";
     let container = host.start("c", &host.sh(script)).await;
-    until("output", async || {
-        !read_log(&container.log_dir(), Stream::Stdout).is_empty()
-    })
-    .await;
+    until("output", async || !read_log(&container.log_dir(), Stream::Stdout).is_empty()).await;
     let filler = host.dir.path().join("filler");
-    let full = std::io::copy(
-        &mut std::io::repeat(0),
-        &mut std::fs::File::create(&filler).unwrap(),
-    );
+    let full = std::io::copy(&mut std::io::repeat(0), &mut std::fs::File::create(&filler).unwrap());
     assert_eq!(full.unwrap_err().kind(), std::io::ErrorKind::StorageFull);
 
-    let error = with_timeout(host.runtime.create("d", &host.sh("true")))
-        .await
-        .unwrap_err();
-    assert!(
-        format!("{error:?}").contains("28"),
-        "no space left: {error:?}"
-    );
+    let error = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap_err();
+    assert!(format!("{error:?}").contains("28"), "no space left: {error:?}");
     assert_eq!(host.runtime.list().unwrap(), ["c"]);
     assert!(host.cgroups("d").is_empty());
-    let status = with_timeout(container.stop(15, Duration::from_secs(20)))
-        .await
-        .unwrap();
+    let status = with_timeout(container.stop(15, Duration::from_secs(20))).await.unwrap();
     assert_eq!(status.code, 4);
-    until("the cgroups to be removed", async || {
-        host.cgroups("c").is_empty()
-    })
-    .await;
+    until("the cgroups to be removed", async || host.cgroups("c").is_empty()).await;
 
     std::fs::remove_file(&filler).unwrap();
     assert_eq!(host.run(&host.sh("echo again")).await.stdout, "again\n");

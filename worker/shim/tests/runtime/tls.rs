@@ -11,11 +11,7 @@ use types::log_driver::{SyslogFormat, SyslogTls};
 /// Logs to a server with TLS.
 fn syslog_with_tls(address: SocketAddr, options: SyslogTls) -> Option<LogReceiver> {
     Some(LogReceiver {
-        address: LogAddress::Tls {
-            address,
-            host: "localhost".to_owned(),
-            options,
-        },
+        address: LogAddress::Tls { address, host: "localhost".to_owned(), options },
         format: LogFormat::Syslog {
             version: SyslogFormat::Rfc5424,
             facility: 16,
@@ -48,10 +44,7 @@ fn receive(listener: &TcpListener, tls: &Tls, count: usize) -> std::io::Result<V
 }
 
 fn server(identity: &Identity, client_ca: Option<&Authority>) -> Tls {
-    Tls {
-        identity: identity.clone(),
-        client_ca: client_ca.map(Authority::pem),
-    }
+    Tls { identity: identity.clone(), client_ca: client_ca.map(Authority::pem) }
 }
 
 #[tokio::test]
@@ -64,21 +57,12 @@ async fn syslog_with_tls_verifies_both_sides() {
         path.to_str().unwrap().to_owned()
     };
     let client = ours.issue(&["client"]);
-    let ca = SyslogTls {
-        ca: Some(file("ca.pem", &ours.pem())),
-        ..SyslogTls::default()
-    };
+    let ca = SyslogTls { ca: Some(file("ca.pem", &ours.pem())), ..SyslogTls::default() };
     let with_client = SyslogTls {
-        client: Some((
-            file("client.pem", &client.certificate),
-            file("client.key", &client.key),
-        )),
+        client: Some((file("client.pem", &client.certificate), file("client.key", &client.key))),
         ..ca.clone()
     };
-    let unverified = SyslogTls {
-        skip_verify: true,
-        ..SyslogTls::default()
-    };
+    let unverified = SyslogTls { skip_verify: true, ..SyslogTls::default() };
     let local = server(&ours.issue(&["localhost"]), None);
     let demanding = server(&local.identity, Some(&ours));
     let unknown = server(&other.issue(&["localhost"]), None);
@@ -100,11 +84,7 @@ async fn syslog_with_tls_verifies_both_sides() {
         assert_eq!(host.run(&spec).await.stdout, "hello\n", "{name}");
         let received = with_timeout(received).await.unwrap();
         let expected = is_accepted.then(|| vec!["hello".to_owned()]);
-        assert_eq!(
-            received.as_ref().ok(),
-            expected.as_ref(),
-            "{name}: {received:?}"
-        );
+        assert_eq!(received.as_ref().ok(), expected.as_ref(), "{name}: {received:?}");
     }
 }
 
@@ -117,10 +97,7 @@ async fn syslog_with_tls_continues_after_a_wrong_certificate() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let mut spec = host.sh("i=0; while :; do i=$((i+1)); echo $i; sleep 0.01; done");
-    let options = SyslogTls {
-        ca: ca.to_str().map(str::to_owned),
-        ..SyslogTls::default()
-    };
+    let options = SyslogTls { ca: ca.to_str().map(str::to_owned), ..SyslogTls::default() };
     spec.log.receiver = syslog_with_tls(address, options);
     let container = host.start("c", &spec).await;
     let good = server(&authority.issue(&["localhost"]), None);
@@ -143,10 +120,7 @@ async fn syslog_with_tls_continues_after_a_wrong_certificate() {
                     numbers.extend(texts.iter().map(|text| text.parse::<u32>().unwrap()));
                 }
                 Err(error) if !is_good => {
-                    assert!(
-                        error.to_string().contains("received fatal alert"),
-                        "{error}"
-                    );
+                    assert!(error.to_string().contains("received fatal alert"), "{error}");
                 }
                 other => panic!("{other:?}"),
             }

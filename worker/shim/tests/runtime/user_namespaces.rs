@@ -65,15 +65,9 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         writable_below: false,
         relabel: Default::default(),
     };
-    let tmpfs = MountSource::Tmpfs {
-        size_bytes: None,
-        mode: None,
-    };
-    let mount = |target: &str, source| RuntimeMount {
-        target: target.into(),
-        source,
-        readonly: false,
-    };
+    let tmpfs = MountSource::Tmpfs { size_bytes: None, mode: None };
+    let mount =
+        |target: &str, source| RuntimeMount { target: target.into(), source, readonly: false };
     let spec = RuntimeSpec {
         cwd: "/made/here".into(),
         volumes: vec![with("/volume", &volume), with("/etc", &new)],
@@ -95,11 +89,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
     };
     assert_eq!(owner(volume.join("root")), (0, 0));
     assert_eq!(owner(new.join("root")), (0, 0));
-    assert_eq!(
-        owner(new.join("web")),
-        (1000, 1001),
-        "copied from the image"
-    );
+    assert_eq!(owner(new.join("web")), (1000, 1001), "copied from the image");
 }
 
 #[tokio::test]
@@ -117,20 +107,12 @@ async fn capabilities_apply_to_the_containers_own_namespaces() {
     // Linux 6.1 has no `net.core` parameters in user namespaces.
     let port_start = "net.ipv4.ip_unprivileged_port_start";
     let sysctls = [(port_start, "77"), ("kernel.shmmni", "88")];
-    spec.sysctls = sysctls
-        .map(|(name, value)| (name.into(), value.into()))
-        .into();
-    spec.capabilities = CapabilityChanges {
-        add: vec!["ALL".into()],
-        drop: vec![],
-    };
+    spec.sysctls = sysctls.map(|(name, value)| (name.into(), value.into())).into();
+    spec.capabilities = CapabilityChanges { add: vec!["ALL".into()], drop: vec![] };
     spec.without_apparmor = true;
     std::fs::create_dir(host.image.join("mnt")).unwrap();
     let run = host.run(&spec).await;
-    assert_eq!(
-        run.stdout, "network\nother\nmounted\n77\n88\nrefused\n",
-        "{run:?}"
-    );
+    assert_eq!(run.stdout, "network\nother\nmounted\n77\n88\nrefused\n", "{run:?}");
 }
 
 #[tokio::test]
@@ -140,15 +122,10 @@ async fn capabilities_do_not_apply_to_the_network_of_the_host() {
     };
     let spec = RuntimeSpec {
         network: Namespace::Host,
-        capabilities: CapabilityChanges {
-            add: vec!["NET_ADMIN".into()],
-            drop: vec![],
-        },
+        capabilities: CapabilityChanges { add: vec!["NET_ADMIN".into()], drop: vec![] },
         // The unchanged value, in case it is permitted.
-        ..host.sh(
-            "readlink /proc/self/ns/net; mtu=$(cat /sys/class/net/lo/mtu)
-             busybox ip link set lo mtu $mtu 2>&1 | sed 's/.*: //'",
-        )
+        ..host.sh("readlink /proc/self/ns/net; mtu=$(cat /sys/class/net/lo/mtu)
+             busybox ip link set lo mtu $mtu 2>&1 | sed 's/.*: //'")
     };
     let network = std::fs::read_link("/proc/self/ns/net").unwrap();
     let expected = format!("{}\nOperation not permitted\n", network.display());
@@ -159,14 +136,7 @@ async fn capabilities_do_not_apply_to_the_network_of_the_host() {
 #[test]
 fn other_tests_pass_in_user_namespaces() {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "escape::",
-            "exec::",
-            "files::",
-            "hostile::",
-            "options::",
-            "volumes::",
-        ])
+        .args(["escape::", "exec::", "files::", "hostile::", "options::", "volumes::"])
         .env(WITH_USER_NAMESPACES, "1")
         .output()
         .unwrap();
@@ -184,9 +154,6 @@ fn unsupported_file_system_is_reported_at_the_start() {
     let mut options = host.options.clone();
     options.userns_remap = Some("default".parse().unwrap());
     let error = Runtime::new(options).unwrap_err().to_string();
-    assert!(
-        error.starts_with("user namespaces are not available: "),
-        "{error}"
-    );
+    assert!(error.starts_with("user namespaces are not available: "), "{error}");
     assert!(error.contains("Linux 5.19"), "{error}");
 }

@@ -52,10 +52,7 @@ impl Drop for Racer {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
         let turns = self.1.take().unwrap().join().unwrap();
-        assert!(
-            std::thread::panicking() || turns > 100,
-            "the race took place"
-        );
+        assert!(std::thread::panicking() || turns > 100, "the race took place");
     }
 }
 
@@ -82,19 +79,14 @@ async fn volumes_provide_directories_file_systems_and_images() {
             volume("/data/memory", VolumeData::FileSystem(memory)),
             volume("/data", VolumeData::Directory(data.clone())),
         ],
-        ..host.sh(
-            "cat /image/a /image/b; touch /image/x 2>/dev/null || echo refused
+        ..host.sh("cat /image/a /image/b; touch /image/x 2>/dev/null || echo refused
              echo x > /data/x; echo y > /data/memory/y
-             grep ' /data/memory ' /proc/self/mountinfo | grep -c noexec",
-        )
+             grep ' /data/memory ' /proc/self/mountinfo | grep -c noexec")
     };
     let run = host.run(&spec).await;
     assert_eq!(run.stdout, "lower upper refused\n1\n", "{run:?}");
     assert_eq!(std::fs::read(data.join("x")).unwrap(), b"x\n");
-    assert!(
-        is_empty(&data.join("memory")),
-        "mounted only in the container"
-    );
+    assert!(is_empty(&data.join("memory")), "mounted only in the container");
     assert!(!host.has_mounts());
 }
 
@@ -147,10 +139,7 @@ async fn subpath_cannot_leave_the_volume() {
     }
     assert!(is_empty(&outside));
     let is_written = |dir: &str| data.join(dir).join("x").exists();
-    assert!(
-        is_written("sub") || is_written("link"),
-        "some containers found the directory"
-    );
+    assert!(is_written("sub") || is_written("link"), "some containers found the directory");
 }
 
 /// CVE-2022-23648 of containerd: the image decides which files are copied to its volume.
@@ -160,12 +149,7 @@ async fn volume_never_receives_files_of_the_host() {
     let (data, outside) = (directory(&host, "data"), directory(&host, "outside"));
     std::fs::write(outside.join("secret"), "").unwrap();
     let up = format!("../../../../../../..{}", outside.display());
-    let targets = [
-        outside.to_str().unwrap(),
-        &up,
-        "/proc/1/root/etc",
-        "/proc/self/cwd",
-    ];
+    let targets = [outside.to_str().unwrap(), &up, "/proc/1/root/etc", "/proc/self/cwd"];
     for (number, target) in targets.into_iter().enumerate() {
         let layer = directory(&host, &format!("layer-{number}"));
         symlink(target, layer.join("data")).unwrap();
@@ -195,10 +179,7 @@ async fn target_in_another_volume_stays_in_the_container() {
     let spec = RuntimeSpec {
         volumes: vec![
             volume("/shared", VolumeData::Directory(shared.clone())),
-            VolumeMount {
-                copy: true,
-                ..volume("/shared/a/below", VolumeData::Directory(inner))
-            },
+            VolumeMount { copy: true, ..volume("/shared/a/below", VolumeData::Directory(inner)) },
         ],
         ..host.sh("true")
     };
@@ -224,26 +205,15 @@ async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
         volumes: vec![volume("/shared", VolumeData::Directory(shared.clone()))],
         ..host.sh("true")
     };
-    let file = ContentFile {
-        path: "0".into(),
-        uid: 0,
-        gid: 0,
-        mode: 0o400,
-        data: b"secret",
-    };
+    let file = ContentFile { path: "0".into(), uid: 0, gid: 0, mode: 0o400, data: b"secret" };
     let mut created = 0;
     {
         let _racer = Racer::start(shared.join("a"), shared.join("b"));
         for number in 0..30 {
-            let mount = host
-                .runtime
-                .content_mount(std::slice::from_ref(&file))
-                .unwrap();
+            let mount = host.runtime.content_mount(std::slice::from_ref(&file)).unwrap();
             let target = MountTarget::Files(vec![("0".into(), "/shared/a/secret".into())]);
-            let private = ContainerSecrets {
-                env: vec![],
-                mounts: vec![SecretMount { mount, target }],
-            };
+            let private =
+                ContainerSecrets { env: vec![], mounts: vec![SecretMount { mount, target }] };
             let id = format!("race-{number}");
             let container = host.runtime.create_with(&id, &spec, private);
             // The container may fail because of the race, but must not change the host.

@@ -35,11 +35,7 @@ impl Directory {
     /// Turns an import into a volume in one step. The directory of an existing one takes its place.
     pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
         let (staged, place) = (self.of_import(&volume.name), self.0.join(&volume.name));
-        let flags = if exists {
-            RenameFlags::EXCHANGE
-        } else {
-            RenameFlags::empty()
-        };
+        let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
         let commit = || -> io::Result<()> {
             files::replace(&staged.join(METADATA), &serde_json::to_vec(volume)?)?;
             Ok(rustix::fs::renameat_with(CWD, &staged, CWD, &place, flags)?)

@@ -39,17 +39,13 @@ impl VolumeStore {
             self.reserve_all(names, Purpose::Receive(id), |state, name| {
                 match state.volumes.get(name).map(|volume| volume.fence) {
                     None => state.check_idle(name),
-                    Some(Some(fence)) if fence.id == id => Err(Error::Transfer(io::Error::other(
-                        "the target has restarted",
-                    ))),
+                    Some(Some(fence)) if fence.id == id => {
+                        Err(Error::Transfer(io::Error::other("the target has restarted")))
+                    }
                     Some(_) => Err(Error::Occupied(name.to_owned())),
                 }
             })?;
-        Ok(Incoming {
-            store: self.clone(),
-            id,
-            reservations,
-        })
+        Ok(Incoming { store: self.clone(), id, reservations })
     }
 }
 
@@ -59,8 +55,7 @@ impl Incoming {
     pub fn receive(self, mut input: impl Read) -> Result<(), Error> {
         let header = read_header(&mut input, self.reservations.len()).map_err(Error::Transfer)?;
         self.check_space(header.bytes)?;
-        self.store
-            .report_move(self.id, |report| report.total_bytes = header.bytes);
+        self.store.report_move(self.id, |report| report.total_bytes = header.bytes);
         let (mut paths, mut receivers) = (vec![], vec![]);
         for (reservation, labels) in self.reservations.iter().zip(header.labels) {
             let (path, receiver) = self.create(&reservation.name, labels)?;
@@ -136,20 +131,10 @@ impl Incoming {
     /// Creates an empty volume behind its fence.
     fn create(&self, name: &str, labels: Labels) -> Result<(PathBuf, Receiver), Error> {
         let shared = &self.store.shared;
-        let new = NewVolume {
-            name: name.to_owned(),
-            labels,
-            ..NewVolume::default()
-        };
+        let new = NewVolume { name: name.to_owned(), labels, ..NewVolume::default() };
         new.check()?;
-        let fence = Fence {
-            id: self.id,
-            is_incoming: true,
-        };
-        let volume = Volume {
-            fence: Some(fence),
-            ..Volume::new(new, false)
-        };
+        let fence = Fence { id: self.id, is_incoming: true };
+        let volume = Volume { fence: Some(fence), ..Volume::new(new, false) };
         let _writing = shared.begin_write();
         // A creation can have begun before the reservation.
         if shared.lock().volumes.contains_key(name) {

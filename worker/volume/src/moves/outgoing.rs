@@ -67,9 +67,7 @@ impl Outgoing {
                 Err(io::Error::other("the move was canceled"))
             }
         };
-        let mut senders = self
-            .catch_up(&mut out, &is_stopping)
-            .map_err(Error::Transfer)?;
+        let mut senders = self.catch_up(&mut out, &is_stopping).map_err(Error::Transfer)?;
         self.fence()?;
         let start = Instant::now();
         while let Err(error) = self.check_idle() {
@@ -90,18 +88,10 @@ impl Outgoing {
         is_stopping: &dyn Fn() -> io::Result<bool>,
     ) -> io::Result<Vec<Sender>> {
         let header = serde_json::to_vec(&Header {
-            labels: self
-                .volumes
-                .iter()
-                .map(|volume| volume.labels.clone())
-                .collect(),
+            labels: self.volumes.iter().map(|volume| volume.labels.clone()).collect(),
             bytes: self.paths().map(|path| directory::size(&path)).sum(),
         })?;
-        out.write_all(
-            &u32::try_from(header.len())
-                .unwrap_or(u32::MAX)
-                .to_le_bytes(),
-        )?;
+        out.write_all(&u32::try_from(header.len()).unwrap_or(u32::MAX).to_le_bytes())?;
         out.write_all(&header)?;
         out.flush()?;
         let key = OsRandom.bytes();
@@ -150,18 +140,13 @@ impl Outgoing {
 
     fn paths(&self) -> impl Iterator<Item = PathBuf> {
         let directory = &self.store.shared.directory;
-        self.volumes
-            .iter()
-            .map(move |volume| directory.data(volume))
+        self.volumes.iter().map(move |volume| directory.data(volume))
     }
 
     /// Forbids further containers, also after a restart.
     fn fence(&self) -> Result<(), Error> {
         let shared = &self.store.shared;
-        let fence = Fence {
-            id: self.id,
-            is_incoming: false,
-        };
+        let fence = Fence { id: self.id, is_incoming: false };
         let _writing = shared.begin_write();
         for Volume { name, .. } in &self.volumes {
             // First in memory, so that a cancellation also removes a file whose sync has failed.
@@ -176,19 +161,13 @@ impl Outgoing {
 
     fn check_idle(&self) -> Result<(), Error> {
         let state = self.store.shared.lock();
-        self.volumes
-            .iter()
-            .try_for_each(|volume| state.check_idle(&volume.name))
+        self.volumes.iter().try_for_each(|volume| state.check_idle(&volume.name))
     }
 
     /// The target would take a part of the files of an image for all of them.
     fn check_complete(&self) -> Result<(), Error> {
         let directory = &self.store.shared.directory;
-        match self
-            .volumes
-            .iter()
-            .find(|volume| directory.has_partial_copy(&volume.name))
-        {
+        match self.volumes.iter().find(|volume| directory.has_partial_copy(&volume.name)) {
             Some(volume) => Err(Error::Busy {
                 volume: volume.name.clone(),
                 reason: "no task has finished copying the files of its image to it".to_owned(),
@@ -201,11 +180,9 @@ impl Outgoing {
 /// A container without a service cannot follow its volume, and would start on an empty one.
 fn check_no_local_user(state: &State, name: &str) -> Result<(), Error> {
     match state.users_of(name).find(|user| user.is_local) {
-        Some(user) => Err(Error::InUse {
-            volume: name.to_owned(),
-            user: user.name.clone(),
-            is_local: true,
-        }),
+        Some(user) => {
+            Err(Error::InUse { volume: name.to_owned(), user: user.name.clone(), is_local: true })
+        }
         None => Ok(()),
     }
 }

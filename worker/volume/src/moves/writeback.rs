@@ -28,11 +28,7 @@ impl<R> Writeback<R> {
             requested.iter().try_for_each(|()| sync(disk))?;
             sync(disk)
         })?;
-        let writeback = Self {
-            input,
-            unsynced_bytes: 0,
-            requests,
-        };
+        let writeback = Self { input, unsynced_bytes: 0, requests };
         Ok((writeback, thread))
     }
 }

@@ -38,9 +38,7 @@ impl Plugins {
         self.request_all(|driver| async move {
             let plugin = self.plugin(&driver, doing).await?;
             let nothing = Labels::new();
-            let response = plugin
-                .call("VolumeDriver.List", &nothing, doing, SEARCH_MAX)
-                .await?;
+            let response = plugin.call("VolumeDriver.List", &nothing, doing, SEARCH_MAX).await?;
             let names = response.volumes.into_iter().map(|volume| volume.name);
             Ok(names.filter(|name| is_valid_volume_name(name)).collect())
         })
@@ -54,15 +52,11 @@ impl Plugins {
     {
         let drivers = self.names();
         let answers = join_all(drivers.clone().into_iter().map(request)).await;
-        let answers = drivers
-            .into_iter()
-            .zip(answers)
-            .filter_map(|(driver, answer)| {
-                let answer = answer.inspect_err(
-                    |error| tracing::debug!(%error, "skipped the volumes of a plugin"),
-                );
-                Some((driver, answer.ok()?))
-            });
+        let answers = drivers.into_iter().zip(answers).filter_map(|(driver, answer)| {
+            let answer = answer
+                .inspect_err(|error| tracing::debug!(%error, "skipped the volumes of a plugin"));
+            Some((driver, answer.ok()?))
+        });
         answers.collect()
     }
 }
@@ -73,14 +67,10 @@ fn names(options: &PluginOptions) -> BTreeSet<String> {
     let entries = dirs.flat_map(std::fs::read_dir).flatten().flatten();
     let names = entries.filter_map(|entry| {
         let file = entry.file_name().into_string().ok()?;
-        let name = [".sock", ".spec", ".json"]
-            .iter()
-            .find_map(|end| file.strip_suffix(end));
+        let name = [".sock", ".spec", ".json"].iter().find_map(|end| file.strip_suffix(end));
         Some(name.unwrap_or(&file).to_owned())
     });
-    names
-        .filter(|name| is_valid_volume_name(name) && socket(options, name).is_ok())
-        .collect()
+    names.filter(|name| is_valid_volume_name(name) && socket(options, name).is_ok()).collect()
 }
 
 /// The socket of a plugin of the machine. The error says why there is none.
@@ -94,9 +84,7 @@ pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, Str
         return Ok(found.clone());
     }
     let specs = options.spec_dirs.iter();
-    let mut specs = specs
-        .flat_map(|dir| [places(dir, "spec"), places(dir, "json")])
-        .flatten();
+    let mut specs = specs.flat_map(|dir| [places(dir, "spec"), places(dir, "json")]).flatten();
     let spec = specs.find(|path| path.is_file());
     let spec = spec.ok_or_else(|| format!("it is not installed: no {}", usual.display()))?;
     let bytes = std::fs::read(&spec).map_err(|error| error.to_string());

@@ -52,16 +52,13 @@ impl Managed {
 
     pub(super) fn enabled(&self) -> Vec<String> {
         let all = self.0.borrow();
-        let enabled = all
-            .iter()
-            .filter(|(_, plugin)| plugin.state != PluginState::Disabled);
+        let enabled = all.iter().filter(|(_, plugin)| plugin.state != PluginState::Disabled);
         enabled.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn is_ready(&self, driver: &str) -> bool {
         let all = self.0.borrow();
-        all.get(driver)
-            .is_some_and(|it| it.state == PluginState::Ready)
+        all.get(driver).is_some_and(|it| it.state == PluginState::Ready)
     }
 
     /// Waits until a plugin accepts requests. Returns `None` for a plugin of the machine.
@@ -124,10 +121,7 @@ mod tests {
         let find = |path| plugin.on_node(Path::new(path), START_WAIT_MAX);
         assert_eq!(find("/mnt/db").await, Ok(plugin.outer_dir.join("db")));
         for path in ["/mntdb", "/db", "/mnt/link"] {
-            assert!(
-                find(path).await.unwrap_err().contains("is not in"),
-                "{path}"
-            );
+            assert!(find(path).await.unwrap_err().contains("is not in"), "{path}");
         }
     }
 

@@ -64,10 +64,7 @@ macro_rules! response {
 
 #[tokio::test]
 async fn mountpoint_is_returned() {
-    let mounted = mount(
-        response!("{\"Mountpoint\": \"/mnt/db\", \"Err\": null}"),
-        false,
-    );
+    let mounted = mount(response!("{\"Mountpoint\": \"/mnt/db\", \"Err\": null}"), false);
     assert_eq!(mounted.await, Ok("/mnt/db".into()));
 }
 
@@ -77,31 +74,13 @@ async fn invalid_responses_are_errors() {
         ("", "no response within 0.3 s"),
         ("garbage\r\n\r\n", "failed to mount a volume"),
         (response!("{\"Mountpoint\""), "invalid response"),
-        (
-            response!("{\"Err\": \"no space\"}"),
-            "failed to mount a volume: no space",
-        ),
+        (response!("{\"Err\": \"no space\"}"), "failed to mount a volume: no space"),
         (response!("{}"), "is not an absolute path"),
-        (
-            response!("{\"Mountpoint\": \"mnt\"}"),
-            "is not an absolute path",
-        ),
-        (
-            response!("{\"Mountpoint\": \"/mnt/../etc\"}"),
-            "is not an absolute path",
-        ),
-        (
-            response!("{\"Mountpoint\": \"/\"}"),
-            "contains the state of the node",
-        ),
-        (
-            response!("{\"Mountpoint\": \"/var/lib/swarmd/raft\"}"),
-            "contains the state",
-        ),
-        (
-            "HTTP/1.1 404 Not Found\r\nContent-Length: 4\r\n\r\nlost",
-            "404 Not Found: lost",
-        ),
+        (response!("{\"Mountpoint\": \"mnt\"}"), "is not an absolute path"),
+        (response!("{\"Mountpoint\": \"/mnt/../etc\"}"), "is not an absolute path"),
+        (response!("{\"Mountpoint\": \"/\"}"), "contains the state of the node"),
+        (response!("{\"Mountpoint\": \"/var/lib/swarmd/raft\"}"), "contains the state"),
+        ("HTTP/1.1 404 Not Found\r\nContent-Length: 4\r\n\r\nlost", "404 Not Found: lost"),
         ("HTTP/1.1 500 X\r\nContent-Length: 2\r\n\r\n{}", "500"),
     ] {
         let error = mount(response, false).await.unwrap_err();
@@ -117,10 +96,7 @@ async fn endless_response_ends_at_the_limit() {
 
 #[tokio::test]
 async fn missing_plugin_is_named() {
-    let options = PluginOptions {
-        dir: "/nonexistent".into(),
-        ..PluginOptions::default()
-    };
+    let options = PluginOptions { dir: "/nonexistent".into(), ..PluginOptions::default() };
     let plugins = Plugins::new(options, "/var/lib/swarmd".into());
     let error = plugins.remove("nfs", "db").await.unwrap_err();
     let expected = "volume plugin nfs failed to remove a volume: it is not installed: no \

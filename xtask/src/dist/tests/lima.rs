@@ -47,15 +47,9 @@ fn lima_builds_the_archive_once() {
     for (size, builds) in [("2 --memory 6", true), ("1 --memory 1", false)] {
         let (is_ok, calls) = up(&[]);
         assert!(is_ok && calls.contains("build.sh") == builds, "{calls}");
-        assert!(
-            calls.contains(&format!("manager-1 --cpus {size} ")),
-            "{calls}"
-        );
+        assert!(calls.contains(&format!("manager-1 --cpus {size} ")), "{calls}");
         assert!(calls.contains("worker-2 --cpus 1 --memory 1 "), "{calls}");
-        assert!(
-            calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"),
-            "{calls}"
-        );
+        assert!(calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"), "{calls}");
     }
 }
 
@@ -73,10 +67,7 @@ fn lima_forwards_ports_of_the_first_manager() {
     let call = forward(&["3000", "8000:80"]).unwrap();
     let end = "-L localhost:3000:192.168.104.3:3000 -L localhost:8000:192.168.104.3:80 \
                lima-swarm-manager-1\n";
-    assert!(
-        call.contains("ssh -F /lima/ssh.config ") && call.ends_with(end),
-        "{call}"
-    );
+    assert!(call.contains("ssh -F /lima/ssh.config ") && call.ends_with(end), "{call}");
     assert_eq!(forward(&[]).unwrap().matches(" -L ").count(), 3);
     assert!(forward(&["80/udp"]).is_err());
 }

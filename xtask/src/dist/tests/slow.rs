@@ -50,18 +50,8 @@ fn installation_upgrade_and_removal() {
     let directory = Directory::new("install");
     let (root, files) = (directory.0.join("root"), directory.0.join("files"));
     std::fs::create_dir(&root).unwrap();
-    build::run(
-        Command::new("tar")
-            .arg("-xf")
-            .arg(system)
-            .arg("-C")
-            .arg(&root),
-    )
-    .unwrap();
-    let release = Release {
-        compression: 0,
-        ..release()
-    };
+    build::run(Command::new("tar").arg("-xf").arg(system).arg("-C").arg(&root)).unwrap();
+    let release = Release { compression: 0, ..release() };
     pack(&programs, &files, &release).unwrap();
     let earlier = directory.0.join("earlier");
     tree::write(&earlier, &programs, &Layout::RPM, &release).unwrap();
@@ -72,16 +62,7 @@ fn installation_upgrade_and_removal() {
     std::fs::copy(sources.join("install_test.sh"), &script).unwrap();
     let mut machine = Command::new("unshare");
     machine
-        .args([
-            "--mount",
-            "--pid",
-            "--fork",
-            "--kill-child",
-            "--net",
-            "--uts",
-            "--ipc",
-            "sh",
-        ])
+        .args(["--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc", "sh"])
         .arg(sources.join("machine.sh"))
         .args([root, script]);
     let output = machine.output().unwrap();
@@ -96,10 +77,7 @@ fn rpm_is_reproducible_for_both_architectures() {
     }
     let directory = Directory::new("rpm");
     for architecture in ARCHITECTURES {
-        let release = Release {
-            architecture: architecture.to_owned(),
-            ..release()
-        };
+        let release = Release { architecture: architecture.to_owned(), ..release() };
         let packages = ["first", "second one"].map(|name| {
             let dir = directory.0.join(name);
             tree::create(&dir.join("files/usr/lib/swarmd/a"), b"content", 0o644).unwrap();
@@ -168,27 +146,16 @@ fn build_script_creates_an_archive_whose_demo_runs() {
     };
     let mut build = Command::new("unshare");
     build.args(["--mount", "--pid", "--fork", "--kill-child"]);
-    build
-        .args(["sh", "-ec", BUILD_IN_ROOT])
-        .current_dir(&directory.0);
-    build
-        .env("SOURCES", build::root())
-        .env("PROGRAMS", programs);
+    build.args(["sh", "-ec", BUILD_IN_ROOT]).current_dir(&directory.0);
+    build.env("SOURCES", build::root()).env("PROGRAMS", programs);
     let log = successful(build.env("SETTINGS", settings));
     assert!(log.contains(" minutes\n"), "{log}");
-    let name = format!(
-        "swarmd-{}-{}",
-        env!("CARGO_PKG_VERSION"),
-        release().architecture
-    );
+    let name = format!("swarmd-{}-{}", env!("CARGO_PKG_VERSION"), release().architecture);
     let files = format!(".:\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n");
     assert!(log.ends_with(&files), "{log}");
 
     let mut demo = Command::new(directory.0.join(name).join("demo"));
-    let log = successful(
-        demo.env_clear()
-            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
-    );
+    let log = successful(demo.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"));
     assert!(log.contains("All services kept running."), "{log}");
 }
 
@@ -225,11 +192,7 @@ fn check_release(release: &str) -> Result<Vec<String>> {
     let directory = Directory::new(release);
     let root = directory.0.join("root");
     let mut create = Command::new("mmdebstrap");
-    create.args([
-        "--quiet",
-        "--variant=extract",
-        "--include=base-files,systemd,apparmor",
-    ]);
+    create.args(["--quiet", "--variant=extract", "--include=base-files,systemd,apparmor"]);
     output(create.arg(release).arg(&root))?;
 
     let files = ["swarmd.service", "swarmd-containers.service"];
@@ -237,11 +200,7 @@ fn check_release(release: &str) -> Result<Vec<String>> {
         let unit = Path::new("deploy/systemd").join(file);
         tree::copy(unit, &root.join("run/systemd/system").join(file), 0o644)?;
     }
-    tree::copy(
-        "deploy/apparmor/swarmd-container",
-        &root.join("profile"),
-        0o644,
-    )?;
+    tree::copy("deploy/apparmor/swarmd-container", &root.join("profile"), 0o644)?;
     // Without loading or caching the profile.
     let script = format!(
         "mount --rbind /proc proc; mount --rbind /sys sys
@@ -255,11 +214,7 @@ fn check_release(release: &str) -> Result<Vec<String>> {
     // Proves that the check works: the program is not installed here.
     assert!(messages.contains("swarmd is not executable"), "{messages}");
     let is_ours = |line: &&str| line.contains("swarmd") && !line.contains("is not executable");
-    Ok(messages
-        .lines()
-        .filter(is_ours)
-        .map(str::to_owned)
-        .collect())
+    Ok(messages.lines().filter(is_ours).map(str::to_owned).collect())
 }
 
 #[test]
@@ -290,10 +245,9 @@ fn vagrantfile_is_valid() {
         false => &["validate", "-p"],
     };
     vagrant(validate, &archive).unwrap();
-    for (invalid, message) in [
-        ("/missing.tar.gz", "no such file"),
-        ("http://example.org/a.tar.gz", "use an https URL"),
-    ] {
+    for (invalid, message) in
+        [("/missing.tar.gz", "no such file"), ("http://example.org/a.tar.gz", "use an https URL")]
+    {
         let error = vagrant(validate, invalid.as_ref()).unwrap_err().to_string();
         assert!(error.contains(message), "{error}");
     }
@@ -331,10 +285,7 @@ fn vagrant_needs_no_registry_and_takes_any_box() {
         ("boxes/a.box", "/deploy/vagrant/boxes/a.box\n"),
     ] {
         let found = boxes(setting);
-        assert!(
-            found.starts_with("swarm-") && found.ends_with(end),
-            "{found}"
-        );
+        assert!(found.starts_with("swarm-") && found.ends_with(end), "{found}");
     }
 }
 
@@ -350,30 +301,18 @@ fn lima_template_uses_documented_fields() {
     let template: serde_json::Value = serde_json::from_str(&json).unwrap();
     // Lima rejects unknown fields.
     for (path, fields) in [
-        (
-            "",
-            "minimumLimaVersion images cpus memory disk mounts networks containerd portForwards",
-        ),
+        ("", "minimumLimaVersion images cpus memory disk mounts networks containerd portForwards"),
         ("/images/0", "location arch digest kernel initrd"),
-        (
-            "/networks/0",
-            "lima socket vzNAT macAddress interface metric",
-        ),
+        ("/networks/0", "lima socket vzNAT macAddress interface metric"),
         ("/containerd", "system user"),
         (
             "/portForwards/0",
             "guestPort guestPortRange guestIP guestIPMustBeZero hostPort hostIP proto ignore static",
         ),
     ] {
-        let object = template
-            .pointer(path)
-            .and_then(|value| value.as_object())
-            .unwrap();
+        let object = template.pointer(path).and_then(|value| value.as_object()).unwrap();
         for field in object.keys() {
-            assert!(
-                fields.split(' ').any(|known| known == field),
-                "{path}/{field}"
-            );
+            assert!(fields.split(' ').any(|known| known == field), "{path}/{field}");
         }
     }
 }

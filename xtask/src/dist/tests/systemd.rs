@@ -66,10 +66,7 @@ fn install_script_reads_options_like_systemd() {
             let mut shell = Command::new("sh");
             shell.env("PATH", format!("{}:{programs}", path("bin").display()));
             let found = output(shell.args(["-c", &script])).unwrap();
-            assert_eq!(
-                found, "/data/swarm /data/s.sock none\n",
-                "{programs}: {content}{drop_in}"
-            );
+            assert_eq!(found, "/data/swarm /data/s.sock none\n", "{programs}: {content}{drop_in}");
         }
     }
 }
@@ -78,18 +75,13 @@ fn install_script_reads_options_like_systemd() {
 fn installer_finds_the_state_directory_in_daemon_json() {
     let directory = Directory::new("data-root");
     let file = directory.0.join("daemon.json");
-    std::fs::write(
-        &file,
-        "\u{feff}{\"data-root\" :\r\n\t\"/my data\", \"group\": \"a\"}\r\n",
-    )
-    .unwrap();
+    std::fs::write(&file, "\u{feff}{\"data-root\" :\r\n\t\"/my data\", \"group\": \"a\"}\r\n")
+        .unwrap();
     let script = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();
     let function = &script[script.find("data_root() {").unwrap()..];
     let function = &function[..function.find("\n}\n").unwrap()];
-    let script = format!(
-        "set -eu\n{function}\n}}\ndata_root {0}\ndata_root {0}.missing",
-        file.display()
-    );
+    let script =
+        format!("set -eu\n{function}\n}}\ndata_root {0}\ndata_root {0}.missing", file.display());
     let found = output(Command::new("sh").args(["-c", &script])).unwrap();
     assert_eq!(found, "/my data\n/var/lib/swarmd\n");
 }

@@ -33,32 +33,18 @@ impl NewContainer {
         if oom_kill != Some(&Value::Null) {
             keep("OomKillDisable", json!(false));
         }
-        for name in BLOCK_LIMITS
-            .into_iter()
-            .filter(|name| given(name).is_none())
-        {
+        for name in BLOCK_LIMITS.into_iter().filter(|name| given(name).is_none()) {
             keep(name, Value::Null);
         }
         let described = mount::with_stored_fields(&host.mounts, serde_json::value::Serializer);
-        if let Some(described) = described
-            .ok()
-            .filter(|mounts| given("Mounts") == Some(mounts))
-        {
+        if let Some(described) = described.ok().filter(|mounts| given("Mounts") == Some(mounts)) {
             // It copies a container that `swarmctl` has created.
             keep("Mounts", described);
         }
         let reaches_node = host.privileged || host.pid_mode == "host" || host.ipc_mode == "host";
-        if reaches_node
-            && !host
-                .security_opt
-                .iter()
-                .any(|option| option.starts_with("label"))
-        {
+        if reaches_node && !host.security_opt.iter().any(|option| option.starts_with("label")) {
             let disabled = ["label=disable".to_owned()];
-            keep(
-                "SecurityOpt",
-                json!([&host.security_opt[..], &disabled].concat()),
-            );
+            keep("SecurityOpt", json!([&host.security_opt[..], &disabled].concat()));
         }
         match NetworkMode::new(&host.network_mode) {
             // Descriptions have the ID of the other container.
@@ -70,10 +56,7 @@ impl NewContainer {
         for name in STREAMS {
             keep(name, json!(get(request, name) == Some(&Value::Bool(true))));
         }
-        let volumes = self
-            .volumes
-            .keys()
-            .map(|path| (path.clone(), json!(Empty {})));
+        let volumes = self.volumes.keys().map(|path| (path.clone(), json!(Empty {})));
         keep("Volumes", Value::Object(volumes.collect()));
         keep("Domainname", json!(self.domainname));
         keep("NetworkDisabled", json!(self.network_disabled));

@@ -8,9 +8,7 @@ use crate::json::convert;
 
 fn try_spec(mut body: Value) -> Result<LocalSpec, Error> {
     body["Image"] = json!("web");
-    convert::<NewContainer>(body)
-        .map_err(|error| Error::invalid(error.to_string()))?
-        .into_spec()
+    convert::<NewContainer>(body).map_err(|error| Error::invalid(error.to_string()))?.into_spec()
 }
 
 #[test]
@@ -20,12 +18,7 @@ fn primary_network_is_the_first() {
         ("default", json!({"default": {}}), "bridge", ""),
         ("host", json!({"host": {}}), "host", ""),
         ("container:db", json!({}), "container:db", ""),
-        (
-            "bridge",
-            json!({"bridge": {"MacAddress": "02:00:00:00:00:01"}}),
-            "",
-            "bridge",
-        ),
+        ("bridge", json!({"bridge": {"MacAddress": "02:00:00:00:00:01"}}), "", "bridge"),
         ("b", json!(null), "", "b"),
         ("c", json!({"a": {}, "b": null, "c": {}}), "", "c a b"),
         ("", json!({"a": {}}), "", "a"),
@@ -58,18 +51,10 @@ fn ports_and_mounts_have_several_forms() {
     }))
     .unwrap();
     let mounts = spec.task.container.mounts.iter();
-    let mounts: Vec<_> = mounts
-        .map(|it| format!("{} {}", it.kind, it.target))
-        .collect();
-    assert_eq!(
-        mounts,
-        ["volume /data", "bind /srv", "tmpfs /run", "volume /own"]
-    );
-    let ports: Vec<_> = spec
-        .ports
-        .iter()
-        .map(|it| (it.target_port, it.published_port, it.host_ip))
-        .collect();
+    let mounts: Vec<_> = mounts.map(|it| format!("{} {}", it.kind, it.target)).collect();
+    assert_eq!(mounts, ["volume /data", "bind /srv", "tmpfs /run", "volume /own"]);
+    let ports: Vec<_> =
+        spec.ports.iter().map(|it| (it.target_port, it.published_port, it.host_ip)).collect();
     assert_eq!(ports, [(53, 0, "::1".parse().ok()), (81, 0, None)]);
     assert_eq!(spec.port_ranges[0].last, 8010);
 }
@@ -89,10 +74,7 @@ fn values_without_an_equal_are_refused() {
         ("StorageOpt", json!({"inodes": "5"})),
     ] {
         let error = try_spec(json!({"HostConfig": {field: value}})).unwrap_err();
-        assert!(
-            error.to_string().contains(&format!("HostConfig.{field}: ")),
-            "{error}"
-        );
+        assert!(error.to_string().contains(&format!("HostConfig.{field}: ")), "{error}");
     }
 }
 
@@ -107,22 +89,13 @@ fn zero_keeps_a_limit() {
         new.apply_resources(&mut stored).unwrap();
     }
     let limits = stored.limits;
-    assert_eq!(
-        (limits.memory_bytes, limits.nano_cpus, limits.pids),
-        (64 << 20, 500_000_000, 9)
-    );
-    assert_eq!(
-        (stored.swap_bytes, stored.memory_swappiness),
-        (Some(32 << 20), None)
-    );
+    assert_eq!((limits.memory_bytes, limits.nano_cpus, limits.pids), (64 << 20, 500_000_000, 9));
+    assert_eq!((stored.swap_bytes, stored.memory_swappiness), (Some(32 << 20), None));
 }
 
 #[test]
 fn settings_of_a_commit_are_instructions() {
     let body = json!({"Cmd": "sh", "Env": ["A=b \"c\""], "User": "7"});
     let config: NewContainer = convert(body).unwrap();
-    assert_eq!(
-        config.into_instructions(),
-        [r#"CMD ["sh"]"#, r#"ENV A="b \"c\"""#, "USER 7"]
-    );
+    assert_eq!(config.into_instructions(), [r#"CMD ["sh"]"#, r#"ENV A="b \"c\"""#, "USER 7"]);
 }

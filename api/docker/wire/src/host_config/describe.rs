@@ -76,9 +76,7 @@ impl HostConfig {
             secrets: _,
             configs: _,
         } = spec;
-        let hosts = hosts
-            .iter()
-            .map(|host| format!("{}:{}", host.name, host.address));
+        let hosts = hosts.iter().map(|host| format!("{}:{}", host.name, host.address));
         let sysctls = sysctls
             .iter()
             .map(|(name, value)| (name.to_string(), value.clone()))
@@ -86,11 +84,7 @@ impl HostConfig {
             .filter(|(name, _)| name != DOMAIN_NAME);
         Self {
             binds: mounts.iter().filter_map(as_bind).collect(),
-            mounts: mounts
-                .iter()
-                .filter(|mount| is_listed(mount))
-                .map(Into::into)
-                .collect(),
+            mounts: mounts.iter().filter(|mount| is_listed(mount)).map(Into::into).collect(),
             cap_add: texts(capability_add),
             cap_drop: texts(capability_drop),
             dns: dns.nameservers.clone(),
@@ -174,26 +168,20 @@ impl HostConfig {
         self.cgroup_parent.clone_from(cgroup_parent);
         self.annotations.clone_from(annotations);
         if *storage_bytes > 0 {
-            self.storage_opt
-                .insert("size".to_owned(), storage_bytes.to_string());
+            self.storage_opt.insert("size".to_owned(), storage_bytes.to_string());
         }
     }
 
     fn add_binding(&mut self, port: &PublishedPort, host_port: String) {
         let host_ip = port.host_ip.map_or_else(String::new, |ip| ip.to_string());
         let bindings = self.port_bindings.entry(port_key(port)).or_default();
-        bindings
-            .get_or_insert_default()
-            .push(PortBinding { host_ip, host_port });
+        bindings.get_or_insert_default().push(PortBinding { host_ip, host_port });
     }
 }
 
 impl From<LogDriver> for LogConfig {
     fn from(LogDriver { name, options }: LogDriver) -> Self {
-        Self {
-            driver: name,
-            options,
-        }
+        Self { driver: name, options }
     }
 }
 
@@ -205,20 +193,13 @@ impl From<types::local::RestartPolicy> for RestartPolicy {
             RestartCondition::Always => "always",
             RestartCondition::UnlessStopped => "unless-stopped",
         };
-        Self {
-            name: name.to_owned(),
-            maximum_retry_count: policy.max_retries,
-        }
+        Self { name: name.to_owned(), maximum_retry_count: policy.max_retries }
     }
 }
 
 impl From<&types::container_spec::Ulimit> for Ulimit {
     fn from(ulimit: &types::container_spec::Ulimit) -> Self {
-        Self {
-            name: ulimit.name.to_string(),
-            hard: ulimit.hard,
-            soft: ulimit.soft,
-        }
+        Self { name: ulimit.name.to_string(), hard: ulimit.hard, soft: ulimit.soft }
     }
 }
 
@@ -230,10 +211,7 @@ fn is_listed(mount: &Mount) -> bool {
 /// A mount as `SOURCE:TARGET[:OPTIONS]`, if this form has all its options.
 fn as_bind(mount: &Mount) -> Option<String> {
     let (bind, volume) = (&mount.bind, &mount.volume);
-    let plain = VolumeOptions {
-        no_copy: volume.no_copy,
-        ..VolumeOptions::default()
-    };
+    let plain = VolumeOptions { no_copy: volume.no_copy, ..VolumeOptions::default() };
     let fits = match mount.kind {
         MountKind::Bind => bind.create_mountpoint && bind.recursive == BindRecursive::Enabled,
         MountKind::Volume => !mount.source.is_empty() && *volume == plain,
@@ -261,21 +239,9 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
     let profile = &privileges.apparmor.profile;
     let options = [
         (privileges.no_new_privileges, "no-new-privileges", ""),
-        (
-            seccomp.mode == SeccompMode::Unconfined,
-            "seccomp=unconfined",
-            "",
-        ),
-        (
-            seccomp.mode == SeccompMode::Custom,
-            "seccomp=",
-            &*seccomp.profile,
-        ),
-        (
-            privileges.apparmor.mode == AppArmorMode::Disabled,
-            "apparmor=unconfined",
-            "",
-        ),
+        (seccomp.mode == SeccompMode::Unconfined, "seccomp=unconfined", ""),
+        (seccomp.mode == SeccompMode::Custom, "seccomp=", &*seccomp.profile),
+        (privileges.apparmor.mode == AppArmorMode::Disabled, "apparmor=unconfined", ""),
         (!profile.is_empty(), "apparmor=", profile),
         (privileges.writable_cgroups, "writable-cgroups=true", ""),
         (label.disable, "label=disable", ""),
@@ -285,6 +251,5 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
         (!label.level.is_empty(), "label=level:", &label.level),
     ];
     let set = options.into_iter().filter(|(is_set, ..)| *is_set);
-    set.map(|(_, name, value)| format!("{name}{value}"))
-        .collect()
+    set.map(|(_, name, value)| format!("{name}{value}")).collect()
 }

@@ -41,11 +41,7 @@ impl HostConfig {
     /// Checks the fields that a spec does not have, because they can only have one meaning.
     pub(crate) fn check(&self) -> Result<(), Error> {
         for (field, value, allowed) in [
-            (
-                "Runtime",
-                &self.runtime,
-                &["runc", "io.containerd.runc.v2"][..],
-            ),
+            ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"][..]),
             ("Isolation", &self.isolation, &["default"]),
         ] {
             if !(value.is_empty() || allowed.contains(&value.as_str())) {
@@ -64,16 +60,8 @@ impl HostConfig {
             defaults.readonly = READONLY_PATHS.map(String::from).to_vec();
         }
         let paths = SystemPaths {
-            masked: self
-                .masked_paths
-                .as_ref()
-                .unwrap_or(&defaults.masked)
-                .clone(),
-            readonly: self
-                .readonly_paths
-                .as_ref()
-                .unwrap_or(&defaults.readonly)
-                .clone(),
+            masked: self.masked_paths.as_ref().unwrap_or(&defaults.masked).clone(),
+            readonly: self.readonly_paths.as_ref().unwrap_or(&defaults.readonly).clone(),
         };
         (paths != defaults).then_some(paths)
     }
@@ -82,10 +70,7 @@ impl HostConfig {
         let any = [PortBinding::default()];
         let texts = self.port_bindings.iter().flat_map(|(target, bindings)| {
             let bindings = bindings.as_deref().filter(|bindings| !bindings.is_empty());
-            bindings
-                .unwrap_or(&any)
-                .iter()
-                .map(move |binding| binding.text(target))
+            bindings.unwrap_or(&any).iter().map(move |binding| binding.text(target))
         });
         for ports in each("HostConfig.PortBindings", texts, syntax::port::ports)? {
             spec.publish(ports);
@@ -94,19 +79,13 @@ impl HostConfig {
     }
 
     pub(crate) fn storage_bytes(&self) -> Result<u64, Error> {
-        let options = self
-            .storage_opt
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"));
+        let options = self.storage_opt.iter().map(|(name, value)| format!("{name}={value}"));
         let sizes = each("HostConfig.StorageOpt", options, syntax::storage_size)?;
         Ok(sizes.first().copied().unwrap_or_default())
     }
 
     pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
-        let LogConfig {
-            driver,
-            mut options,
-        } = self.log_config.clone();
+        let LogConfig { driver, mut options } = self.log_config.clone();
         if driver == "none" {
             // As in Docker, they only appear in descriptions.
             options.clear();
@@ -118,29 +97,18 @@ impl HostConfig {
         };
         let driver = LogDriver { name, options };
         driver.parse().map_err(|error| {
-            Error::field(
-                "HostConfig.LogConfig",
-                format!("{}: {}", error.field, error.problem),
-            )
+            Error::field("HostConfig.LogConfig", format!("{}: {}", error.field, error.problem))
         })?;
         Ok(Some(driver))
     }
 
     pub(crate) fn all_mounts(&self) -> Result<Vec<Mount>, Error> {
-        let mut mounts = each("HostConfig.Binds", &self.binds, |text| {
-            bind(text, &self.volume_driver)
-        })?;
-        let tmpfs = self
-            .tmpfs
-            .iter()
-            .map(|(path, options)| format!("{path}:{options}"));
+        let mut mounts =
+            each("HostConfig.Binds", &self.binds, |text| bind(text, &self.volume_driver))?;
+        let tmpfs = self.tmpfs.iter().map(|(path, options)| format!("{path}:{options}"));
         mounts.extend(each("HostConfig.Tmpfs", tmpfs, syntax::tmpfs::tmpfs)?);
         for (index, mount) in self.mounts.iter().enumerate() {
-            mounts.push(
-                mount
-                    .clone()
-                    .into_stored(&format!("HostConfig.Mounts[{index}]"))?,
-            );
+            mounts.push(mount.clone().into_stored(&format!("HostConfig.Mounts[{index}]"))?);
         }
         Ok(mounts)
     }
@@ -167,11 +135,7 @@ impl HostConfig {
 
 impl From<Ulimit> for container_spec::Ulimit {
     fn from(Ulimit { name, hard, soft }: Ulimit) -> Self {
-        Self {
-            name: name.into(),
-            soft,
-            hard,
-        }
+        Self { name: name.into(), soft, hard }
     }
 }
 
@@ -192,11 +156,7 @@ fn bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
 impl PortBinding {
     /// The binding as in `--publish`.
     fn text(&self, target: &str) -> String {
-        let port = if self.host_port == "0" {
-            ""
-        } else {
-            &self.host_port
-        };
+        let port = if self.host_port == "0" { "" } else { &self.host_port };
         match (self.host_ip.as_str(), port) {
             ("", "") => target.to_owned(),
             ("", port) => format!("{port}:{target}"),
@@ -209,19 +169,15 @@ impl PortBinding {
 impl DeviceRequest {
     fn devices(&self) -> Result<Vec<Device>, String> {
         match (self.driver.as_str(), self.count) {
-            ("cdi", _) => self
-                .ids
-                .iter()
-                .map(|name| syntax::device::device(name))
-                .collect(),
+            ("cdi", _) => self.ids.iter().map(|name| syntax::device::device(name)).collect(),
             ("" | "nvidia", _) if !self.ids.is_empty() => {
                 syntax::device::gpus(&format!("device={}", self.ids.join(",")))
             }
             ("" | "nvidia", -1) => syntax::device::gpus("all"),
             ("" | "nvidia", count) => syntax::device::gpus(&count.to_string()),
-            (driver, _) => Err(format!(
-                "the driver {driver:?} is not supported: use nvidia or cdi"
-            )),
+            (driver, _) => {
+                Err(format!("the driver {driver:?} is not supported: use nvidia or cdi"))
+            }
         }
     }
 }

@@ -56,10 +56,7 @@ impl ContainerDocument {
                 mac.clone_from(&endpoint.mac_address);
             }
         }
-        let mac = spec
-            .networks
-            .first()
-            .map(|first| first.mac_address.as_str());
+        let mac = spec.networks.first().map(|first| first.mac_address.as_str());
         if let Some(mac) = mac.filter(|mac| !mac.is_empty()) {
             // Older clients only know the MAC address of the first network.
             self.requested.insert("MacAddress".to_owned(), mac.into());

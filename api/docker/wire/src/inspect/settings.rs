@@ -87,8 +87,7 @@ impl ContainerDocument {
             };
             modes.insert(clean_path(target), mode);
         }
-        self.mounts
-            .retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
+        self.mounts.retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
                 // All containers can access a volume. Those of `swarmctl` keep their released, empty mode.

@@ -14,10 +14,7 @@ fn create(mut body: Value) -> LocalSpec {
     body["Image"] = json!("web");
     let new: NewContainer = convert(body.clone()).unwrap();
     let requested = new.requested(body.as_object().unwrap());
-    LocalSpec {
-        requested,
-        ..new.into_spec().unwrap()
-    }
+    LocalSpec { requested, ..new.into_spec().unwrap() }
 }
 
 fn inspect(spec: &LocalSpec) -> Value {
@@ -83,16 +80,8 @@ fn description_has_the_requested_fields() {
 fn mounts_have_the_options_of_their_binds() {
     let described = inspect(&create(request()));
     let mounts = described["Mounts"].as_array().unwrap().iter();
-    let modes: Vec<_> = mounts
-        .map(|mount| json!([mount["Destination"], mount["Mode"]]))
-        .collect();
-    let expected = [
-        ["/srv", "rw,z"],
-        ["/data", "z"],
-        ["/new", "z"],
-        ["/b", ""],
-        ["/own", ""],
-    ];
+    let modes: Vec<_> = mounts.map(|mount| json!([mount["Destination"], mount["Mode"]])).collect();
+    let expected = [["/srv", "rw,z"], ["/data", "z"], ["/new", "z"], ["/b", ""], ["/own", ""]];
     assert_eq!(json!(modes), json!(expected));
 }
 
@@ -142,10 +131,7 @@ fn network_mode_stays_when_the_networks_change() {
         ..NetworkEndpoint::default()
     }];
     let described = inspect(&spec);
-    assert_eq!(
-        described["HostConfig"]["NetworkMode"],
-        NetworkMode::Bridge.to_string()
-    );
+    assert_eq!(described["HostConfig"]["NetworkMode"], NetworkMode::Bridge.to_string());
     let networks = &described["NetworkSettings"]["Networks"];
     assert_eq!(networks["front"]["Aliases"], json!(["www"]));
     assert_eq!(networks.get("bridge"), None);
@@ -153,10 +139,7 @@ fn network_mode_stays_when_the_networks_change() {
 
 #[test]
 fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
-    for (mac, expected) in [
-        ("02:42:0a:00:00:05", ""),
-        ("02:00:00:00:00:01", "02:00:00:00:00:01"),
-    ] {
+    for (mac, expected) in [("02:42:0a:00:00:05", ""), ("02:00:00:00:00:01", "02:00:00:00:00:01")] {
         let endpoints = json!({"front": {"IPAddress": "10.0.0.5", "MacAddress": mac}});
         let spec = create(json!({"NetworkingConfig": {"EndpointsConfig": endpoints}}));
         assert_eq!(spec.networks[0].mac_address, expected);

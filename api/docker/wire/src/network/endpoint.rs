@@ -67,11 +67,7 @@ impl EndpointSettings {
         NetworkEndpoint {
             network,
             aliases: self.aliases,
-            ips: ipam
-                .ipv4_address
-                .into_iter()
-                .chain(ipam.ipv6_address)
-                .collect(),
+            ips: ipam.ipv4_address.into_iter().chain(ipam.ipv6_address).collect(),
             mac_address,
             link_local_ips: ipam.link_local_ips,
             driver_options: self.driver_opts,

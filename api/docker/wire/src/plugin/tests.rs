@@ -73,13 +73,7 @@ fn only_settable_values_change() {
         let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
         Settings::of(&config).with(&config, &changes)
     };
-    let changes = [
-        "DEBUG=1",
-        "KEY.value=a=b",
-        "state.source=/x",
-        "disk=",
-        "args=-a -b",
-    ];
+    let changes = ["DEBUG=1", "KEY.value=a=b", "state.source=/x", "disk=", "args=-a -b"];
     let settings = set(&changes).unwrap();
     assert_eq!(settings.env, ["DEBUG=1", "FIXED=1", "KEY=a=b"]);
     assert_eq!(settings.args, ["-a", "-b"]);
@@ -87,19 +81,13 @@ fn only_settable_values_change() {
     assert_eq!(settings.devices[0].path.as_deref(), Some(""));
     for (change, expected) in [
         ("FIXED=hunter2", "\"FIXED\" is not settable"),
-        (
-            "OTHER=hunter2",
-            "[\"DEBUG\", \"KEY\", \"state\", \"disk\", \"args\"]",
-        ),
+        ("OTHER=hunter2", "[\"DEBUG\", \"KEY\", \"state\", \"disk\", \"args\"]"),
         ("state.destination=/x", "is not settable"),
         ("state=x", "absolute path"),
         ("KEY=hunter2\0", "null byte"),
         ("DEBUG", "KEY=VALUE"),
     ] {
         let error = set(&[change]).unwrap_err();
-        assert!(
-            error.contains(expected) && !error.contains("hunter2"),
-            "{error}"
-        );
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
     }
 }

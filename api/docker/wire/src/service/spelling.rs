@@ -37,10 +37,8 @@ const OPTIONAL: [&str; 10] = [
 
 /// Objects that answers also have if they are empty, unless the request lacks them. Docker's client always sends
 /// both, and programs in Go read their fields without a check.
-const RESOURCES: [&str; 2] = [
-    "/TaskTemplate/Resources/Limits",
-    "/TaskTemplate/Resources/Reservations",
-];
+const RESOURCES: [&str; 2] =
+    ["/TaskTemplate/Resources/Limits", "/TaskTemplate/Resources/Reservations"];
 
 /// Fields of the container whose values have several forms.
 const AMBIGUOUS: [&str; 8] = [
@@ -83,16 +81,11 @@ impl ServiceSpec {
                 spelling.container.insert(name.to_owned(), value.clone());
             }
         }
-        let omitted = OPTIONAL
-            .into_iter()
-            .chain(RESOURCES)
-            .filter(|pointer| !has(request, pointer));
+        let omitted =
+            OPTIONAL.into_iter().chain(RESOURCES).filter(|pointer| !has(request, pointer));
         spelling.omitted = omitted.map(str::to_owned).collect();
-        spec.spelling.0 = if is_default(&spelling) {
-            String::new()
-        } else {
-            json!(spelling).to_string()
-        };
+        spec.spelling.0 =
+            if is_default(&spelling) { String::new() } else { json!(spelling).to_string() };
         Ok(())
     }
 }
@@ -121,10 +114,7 @@ pub(super) fn shown(spec: &StoredSpec, with_defaults: bool) -> Value {
         }
     }
     for pointer in RESOURCES {
-        if spelling
-            .omitted
-            .iter()
-            .all(|omitted| !pointer.starts_with(omitted))
+        if spelling.omitted.iter().all(|omitted| !pointer.starts_with(omitted))
             && let Some((parent, name)) = pointer.rsplit_once('/')
             && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
         {
@@ -173,12 +163,9 @@ mod tests {
     }
 
     fn created(request: &Value) -> StoredSpec {
-        let (wire, mut spec) = (
-            convert::<ServiceSpec>(request.clone()).unwrap(),
-            StoredSpec::default(),
-        );
-        wire.apply_as_written(request.as_object().unwrap(), &mut spec)
-            .unwrap();
+        let (wire, mut spec) =
+            (convert::<ServiceSpec>(request.clone()).unwrap(), StoredSpec::default());
+        wire.apply_as_written(request.as_object().unwrap(), &mut spec).unwrap();
         spec
     }
 
@@ -207,10 +194,7 @@ mod tests {
     fn inserted_defaults_are_no_change() {
         let spec = created(&request());
         let (answer, mut updated) = (shown(&spec, true), spec.clone());
-        convert::<ServiceSpec>(answer)
-            .unwrap()
-            .apply(&mut updated)
-            .unwrap();
+        convert::<ServiceSpec>(answer).unwrap().apply(&mut updated).unwrap();
         assert_eq!(updated, spec);
     }
 

@@ -29,9 +29,7 @@ impl Agents {
     /// Passes a message of the client on. Ends the connection of a program that does not read.
     pub(super) fn receive(&self, message: AgentData) {
         let mut open = self.open();
-        let program = open
-            .get(&message.connection)
-            .filter(|_| !message.data.is_empty());
+        let program = open.get(&message.connection).filter(|_| !message.data.is_empty());
         if program.is_none_or(|program| program.try_send(message.data).is_err()) {
             open.remove(&message.connection);
         }

@@ -72,11 +72,7 @@ impl RemoteClient {
     /// The end of the connection ends the build.
     pub(super) async fn send(&self, response: Response) {
         let response = Some(response);
-        drop(
-            self.responses
-                .send(Ok(wire::BuildResponse { response }))
-                .await,
-        );
+        drop(self.responses.send(Ok(wire::BuildResponse { response })).await);
     }
 
     async fn request(&self, question: Response, waiting: Waiting) {
@@ -153,10 +149,8 @@ impl Waiting {
                 drop(done.send(Ok(listing)));
             }
             (Self::Content(chunks, last), Some(Part::Content(content))) => {
-                let is_complete = content
-                    .parts
-                    .last()
-                    .is_some_and(|it| it.is_last && it.file == last);
+                let is_complete =
+                    content.parts.last().is_some_and(|it| it.is_last && it.file == last);
                 for part in content.parts {
                     let chunk = FileChunk {
                         file: part.file,
@@ -181,24 +175,19 @@ impl Client for RemoteClient {
     async fn list(&self, context: &str) -> Result<Listing, String> {
         let (done, listing) = oneshot::channel();
         let waiting = Waiting::Listing(Listing::default(), 0, done);
-        self.request(Response::List(context.to_owned()), waiting)
-            .await;
+        self.request(Response::List(context.to_owned()), waiting).await;
         listing.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
 
     async fn read(&self, context: &str, files: Vec<u32>) -> Result<Chunks, String> {
-        let (last, context) = (
-            files.last().copied().unwrap_or_default(),
-            context.to_owned(),
-        );
+        let (last, context) = (files.last().copied().unwrap_or_default(), context.to_owned());
         let question = Response::Read(wire::ReadFiles { context, files });
         Ok(self.request_files(question, last).await)
     }
 
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
         let (done, secret) = oneshot::channel();
-        self.request(Response::Secret(id.to_owned()), Waiting::Secret(done))
-            .await;
+        self.request(Response::Secret(id.to_owned()), Waiting::Secret(done)).await;
         secret.await.unwrap_or_else(|_| Err(GONE.to_owned()))
     }
 
@@ -223,17 +212,12 @@ impl Client for RemoteClient {
 
     async fn find_step(&self, key: Digest) -> Option<Chunks> {
         match self.asks_for_steps {
-            true => Some(
-                self.request_files(Response::FindStep(key.to_string()), 0)
-                    .await,
-            ),
+            true => Some(self.request_files(Response::FindStep(key.to_string()), 0).await),
             false => None,
         }
     }
 
     async fn shell(&self, shell: ExecProcess) {
-        self.shells
-            .offer(shell, |key| self.send(Response::Shell(key)))
-            .await;
+        self.shells.offer(shell, |key| self.send(Response::Shell(key))).await;
     }
 }

@@ -78,51 +78,33 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         cache_from,
         cache_to,
         omits_other_stages: false,
-        shell: start.shell.map(|it| ShellOptions {
-            has_terminal: it.has_terminal,
-        }),
+        shell: start.shell.map(|it| ShellOptions { has_terminal: it.has_terminal }),
     })
 }
 
 fn caches(start: &wire::Start) -> Result<(Vec<CacheSource>, Option<CacheTarget>), String> {
-    let images = start
-        .cache_images
-        .iter()
-        .map(|name| reference(name).map(CacheSource::Image));
-    let archives = start
-        .cache_archives
-        .iter()
-        .cloned()
-        .map(CacheSource::Archive);
+    let images = start.cache_images.iter().map(|name| reference(name).map(CacheSource::Image));
+    let archives = start.cache_archives.iter().cloned().map(CacheSource::Archive);
     let target = match &start.cache_to {
         Some(CacheTo::CacheToImage(_)) => Some(CacheTarget::Inline),
         Some(CacheTo::CacheToRegistry(name)) => Some(CacheTarget::Image(Some(reference(name)?))),
         Some(CacheTo::CacheToClient(_)) => Some(CacheTarget::Image(None)),
         None => None,
     };
-    Ok((
-        images.chain(archives.map(Ok)).collect::<Result<_, _>>()?,
-        target,
-    ))
+    Ok((images.chain(archives.map(Ok)).collect::<Result<_, _>>()?, target))
 }
 
 fn reference(name: &str) -> Result<Reference, String> {
-    name.parse()
-        .map_err(|error| format!("{name:?} is not an image name: {error}"))
+    name.parse().map_err(|error| format!("{name:?} is not an image name: {error}"))
 }
 
 pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
     let kind = match file.mode & TYPE_MASK {
         DIRECTORY => FileKind::Directory,
         FILE => FileKind::File { size: file.size },
-        SYMLINK => FileKind::Symlink {
-            target: file.link_target,
-        },
+        SYMLINK => FileKind::Symlink { target: file.link_target },
         _ => {
-            return Err(format!(
-                "{:?} is neither a file, a directory nor a link",
-                file.path
-            ));
+            return Err(format!("{:?} is neither a file, a directory nor a link", file.path));
         }
     };
     Ok(ContextFile {
@@ -138,11 +120,7 @@ pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
 /// The responses for an event.
 pub(super) fn event(event: Event) -> Vec<Response> {
     match event {
-        Event::Step {
-            number,
-            title,
-            state,
-        } => {
+        Event::Step { number, title, state } => {
             use wire::step_state::State;
             let (state, error) = match state {
                 StepState::Started => (State::Started, String::new()),
@@ -157,15 +135,9 @@ pub(super) fn event(event: Event) -> Vec<Response> {
                 error,
             })]
         }
-        Event::Output {
-            step,
-            is_error,
-            bytes,
-        } => vec![Response::Output(wire::Output {
-            step,
-            is_error,
-            data: bytes,
-        })],
+        Event::Output { step, is_error, bytes } => {
+            vec![Response::Output(wire::Output { step, is_error, data: bytes })]
+        }
         Event::Warnings(warnings) => {
             let warnings = warnings.into_iter().map(|warning| {
                 Response::Warning(wire::Warning {

@@ -43,10 +43,7 @@ impl Delivery {
             images,
             request,
             pushes: start.pushes,
-            exports: start
-                .exports()
-                .filter(|kind| *kind != Kind::Cache)
-                .collect(),
+            exports: start.exports().filter(|kind| *kind != Kind::Cache).collect(),
         })
     }
 
@@ -56,12 +53,7 @@ impl Delivery {
             return Ok(built);
         };
         if let Some(cache) = built.cache {
-            step(
-                client,
-                "export the cache",
-                self.deliver_cache(client, cache),
-            )
-            .await?;
+            step(client, "export the cache", self.deliver_cache(client, cache)).await?;
         }
         for name in self.request.names.iter().filter(|_| self.pushes) {
             let name = name.clone().with_default_tag();
@@ -95,21 +87,14 @@ impl Delivery {
     }
 
     async fn export(&self, client: &RemoteClient, kind: Kind, image: ImageId) -> Result<(), Error> {
-        let part = move |data| {
-            Response::Export(wire::Export {
-                kind: kind.into(),
-                data,
-            })
-        };
-        let message = move |data| wire::BuildResponse {
-            response: Some(part(data)),
-        };
+        let part = move |data| Response::Export(wire::Export { kind: kind.into(), data });
+        let message = move |data| wire::BuildResponse { response: Some(part(data)) };
         let (builder, images) = (self.builder.clone(), self.images.clone());
         let sending = send_written(client.responses.clone(), message, move |out| match kind {
             Kind::Files => builder.write_files(image, out),
-            Kind::Image | Kind::Cache => images
-                .write_archive(&[image.to_string()], out)
-                .map_err(refused),
+            Kind::Image | Kind::Cache => {
+                images.write_archive(&[image.to_string()], out).map_err(refused)
+            }
         });
         sending.await?;
         client.send(part(Vec::new())).await;
@@ -127,11 +112,8 @@ async fn step<T>(
     title: &str,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let event = |state| Event::Step {
-        number: STEP,
-        title: format!("[internal] {title}").into(),
-        state,
-    };
+    let event =
+        |state| Event::Step { number: STEP, title: format!("[internal] {title}").into(), state };
     client.report(event(StepState::Started)).await;
     let result = work.await;
     let state = match &result {

@@ -69,10 +69,7 @@ fn program(start: StartExec) -> ExecSpec {
 
 pub(super) fn size(size: wire::TerminalSize) -> TerminalSize {
     let limited = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
-    TerminalSize {
-        rows: limited(size.rows),
-        columns: limited(size.columns),
-    }
+    TerminalSize { rows: limited(size.rows), columns: limited(size.columns) }
 }
 
 /// Executes a program. Returns the result if it is detached, or was not executed.
@@ -156,10 +153,7 @@ pub(crate) async fn connect(
             }
             ExecEvent::Exited(exit_code) => {
                 result.set(exit_code);
-                return Ok(ExecResult {
-                    exit_code,
-                    error: String::new(),
-                });
+                return Ok(ExecResult { exit_code, error: String::new() });
             }
         };
         // The client may have disconnected, which ends this.
@@ -168,7 +162,5 @@ pub(crate) async fn connect(
 }
 
 pub(crate) fn response(event: Event) -> ExecResponse {
-    ExecResponse {
-        response: Some(event),
-    }
+    ExecResponse { response: Some(event) }
 }

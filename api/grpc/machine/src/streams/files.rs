@@ -81,9 +81,9 @@ impl Streams {
         let finished = transfer.finish().await.map_err(|error| failed(&error));
         match copied {
             // The process has ended, and knows the reason.
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(
-                Status::invalid_argument(format!("failed to copy files: {error}")),
-            ),
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                Err(Status::invalid_argument(format!("failed to copy files: {error}")))
+            }
             _ => finished.map(|()| WriteFilesResponse {}),
         }
     }
@@ -139,9 +139,9 @@ async fn copy(
     let receiving = async move {
         loop {
             let chunk = match requests.message().await {
-                Ok(Some(WriteFilesRequest {
-                    part: Some(Part::Data(data)),
-                })) => Ok(Bytes::from(data)),
+                Ok(Some(WriteFilesRequest { part: Some(Part::Data(data)) })) => {
+                    Ok(Bytes::from(data))
+                }
                 Ok(Some(_)) => continue,
                 Ok(None) => return,
                 Err(status) => Err(io::Error::other(status.to_string())),
@@ -178,10 +178,7 @@ fn changes(output: &mut Vec<u8>) -> Vec<Change> {
             b'D' => ChangeKind::Deleted,
             _ => ChangeKind::Modified,
         };
-        Some(Change {
-            kind: kind.into(),
-            path: String::from_utf8_lossy(path).into_owned(),
-        })
+        Some(Change { kind: kind.into(), path: String::from_utf8_lossy(path).into_owned() })
     });
     changes.collect()
 }
@@ -189,14 +186,12 @@ fn changes(output: &mut Vec<u8>) -> Vec<Change> {
 /// Maps an error to a gRPC code, with Docker's text for a missing file.
 fn file_status(error: &Error, key: &str, path: &str) -> Status {
     match error {
-        Error::Files {
-            source: FileError::NotFound,
-            ..
-        } => Status::not_found(format!("Could not find the file {path} in container {key}")),
-        Error::Files {
-            source: FileError::Refused(reason),
-            ..
-        } => Status::invalid_argument(format!("{path}: {reason}")),
+        Error::Files { source: FileError::NotFound, .. } => {
+            Status::not_found(format!("Could not find the file {path} in container {key}"))
+        }
+        Error::Files { source: FileError::Refused(reason), .. } => {
+            Status::invalid_argument(format!("{path}: {reason}"))
+        }
         error => status::of(error),
     }
 }

@@ -94,10 +94,7 @@ impl Target {
     }
 
     async fn connect_tcp(&self) -> Result<TcpStream, Status> {
-        let loopback = [
-            IpAddr::from(Ipv4Addr::LOCALHOST),
-            Ipv6Addr::LOCALHOST.into(),
-        ];
+        let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
         for ip in loopback {
             if let Some(stream) = self.try_connect(SocketAddr::new(ip, self.port)).await? {
                 return Ok(stream);
@@ -308,10 +305,7 @@ mod tests {
     #[test]
     fn programs_are_reached_at_their_own_addresses() {
         for (listening, expected) in [
-            (
-                &["0.0.0.0:53", "10.0.1.2:53"][..],
-                &["127.0.0.1:53", "10.0.1.2:53"][..],
-            ),
+            (&["0.0.0.0:53", "10.0.1.2:53"][..], &["127.0.0.1:53", "10.0.1.2:53"][..]),
             (&["[::]:53"], &["[::1]:53", "127.0.0.1:53"]),
             (&["127.0.0.53:53"], &["127.0.0.53:53"]),
             (&["10.0.1.2:53", "[::1]:53"], &["[::1]:53", "10.0.1.2:53"]),
@@ -319,10 +313,8 @@ mod tests {
         ] {
             let listening: Vec<SocketAddr> =
                 listening.iter().map(|it| it.parse().unwrap()).collect();
-            let found: Vec<String> = reachable(&listening, 53)
-                .iter()
-                .map(SocketAddr::to_string)
-                .collect();
+            let found: Vec<String> =
+                reachable(&listening, 53).iter().map(SocketAddr::to_string).collect();
             assert_eq!(found, expected, "{listening:?}");
         }
     }

@@ -45,11 +45,8 @@ pub(super) async fn import(
 ) -> Result<(), Status> {
     let missing =
         || Status::invalid_argument("the first message of an import must contain its name");
-    let ImportVolumeRequest {
-        name,
-        replace,
-        chunk,
-    } = messages.message().await?.ok_or_else(missing)?;
+    let ImportVolumeRequest { name, replace, chunk } =
+        messages.message().await?.ok_or_else(missing)?;
     let (feed, archive) = chunk_channel();
     let feeding = async move {
         let mut next = Some(Ok(chunk));

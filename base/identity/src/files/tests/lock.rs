@@ -34,30 +34,18 @@ fn locked_files_require_the_unlock_key() {
     let (dir, files) = locked(&identity, &key);
     assert!(files.is_locked().unwrap());
     assert_eq!(files.subject().unwrap(), Some(identity.subject()));
-    assert!(matches!(
-        reason(&files.load().unwrap_err()),
-        KeyFileError::Locked
-    ));
+    assert!(matches!(reason(&files.load().unwrap_err()), KeyFileError::Locked));
     let change = files.update_headers(|_| Ok(())).unwrap_err();
     assert!(matches!(reason(&change), KeyFileError::Locked));
-    assert!(matches!(
-        reason(&files.save(&identity).unwrap_err()),
-        KeyFileError::Locked
-    ));
+    assert!(matches!(reason(&files.save(&identity).unwrap_err()), KeyFileError::Locked));
     let wrong = files.unlock(&UnlockKey::generate().unwrap()).unwrap_err();
-    assert!(matches!(
-        reason(&wrong),
-        KeyFileError::WrongKey { version: 3 }
-    ));
+    assert!(matches!(reason(&wrong), KeyFileError::WrongKey { version: 3 }));
     assert!(files.is_locked().unwrap());
 
     files.unlock(&key).unwrap();
     assert!(!files.is_locked().unwrap());
     assert!(same(files.load().unwrap().as_ref(), Some(&identity)));
-    assert!(
-        NodeFiles::open(dir.path()).unwrap().is_locked().unwrap(),
-        "unlocking writes nothing"
-    );
+    assert!(NodeFiles::open(dir.path()).unwrap().is_locked().unwrap(), "unlocking writes nothing");
 }
 
 #[test]
@@ -81,10 +69,7 @@ fn writes_preserve_the_lock() {
     let rotated = UnlockKey::generate().unwrap();
     reopened.relock(Some(&rotated), |_| Ok(())).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
-    assert!(
-        reopened.unlock(&key).is_err(),
-        "the previous key still works"
-    );
+    assert!(reopened.unlock(&key).is_err(), "the previous key still works");
     reopened.unlock(&rotated).unwrap();
     reopened.relock(None, |_| Ok(())).unwrap();
     let reopened = NodeFiles::open(dir.path()).unwrap();
@@ -92,10 +77,7 @@ fn writes_preserve_the_lock() {
     let file = reopened.key_file().unwrap().unwrap();
     assert_eq!(file.raft_dek().unwrap(), Some(DataKey::new([5; 32])));
     assert_eq!(file.data_key_epoch().unwrap(), 9);
-    assert!(matches!(
-        reason(&reopened.unlock(&rotated).unwrap_err()),
-        KeyFileError::NotLocked
-    ));
+    assert!(matches!(reason(&reopened.unlock(&rotated).unwrap_err()), KeyFileError::NotLocked));
 }
 
 #[test]
@@ -133,11 +115,7 @@ fn only_a_new_private_key_clears_the_renewal_flag() {
 #[test]
 fn crash_during_relock_leaves_old_or_new_lock() {
     let identity = manager();
-    let keys = [
-        None,
-        Some(UnlockKey::generate().unwrap()),
-        Some(UnlockKey::generate().unwrap()),
-    ];
+    let keys = [None, Some(UnlockKey::generate().unwrap()), Some(UnlockKey::generate().unwrap())];
     for (before, after) in [(0, 1), (1, 2), (1, 0)] {
         let start = || {
             let dir = tempfile::tempdir().unwrap();
@@ -161,14 +139,9 @@ fn crash_during_relock_leaves_old_or_new_lock() {
         for done in 0..=steps {
             let (dir, files, steps) = start();
             crash_in_step(&files, &steps, done);
-            let (previous, next) = (
-                opens(dir.path(), keys[before].as_ref()),
-                opens(dir.path(), keys[after].as_ref()),
-            );
-            assert!(
-                previous != next,
-                "{before} to {after}, crash in step {done}"
-            );
+            let (previous, next) =
+                (opens(dir.path(), keys[before].as_ref()), opens(dir.path(), keys[after].as_ref()));
+            assert!(previous != next, "{before} to {after}, crash in step {done}");
             was_former |= previous;
             assert!(done < steps.len() || next);
         }
@@ -196,9 +169,6 @@ fn recovery_of_locked_manager_waits_for_unlock_key() {
         let is_new = same(found.as_ref(), Some(&new));
         assert!(is_new || same(found.as_ref(), Some(&old)), "step {done}");
         let left = content(dir.path());
-        assert!(
-            left.keys().all(|name| !name.ends_with(".new")),
-            "step {done}"
-        );
+        assert!(left.keys().all(|name| !name.ends_with(".new")), "step {done}");
     }
 }

@@ -25,10 +25,7 @@ impl Certificates {
         let entries = match std::fs::read_dir(dir) {
             Ok(entries) => entries,
             Err(e)
-                if matches!(
-                    e.kind(),
-                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
-                ) =>
+                if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
             {
                 return Ok(());
             }
@@ -71,11 +68,7 @@ impl Certificates {
                     self.add_client(&dir.join(&pair[0]), &dir.join(&pair[1]))?;
                 }
                 one_file_each => {
-                    for file in one_file_each
-                        .as_slice()
-                        .iter()
-                        .filter(|file| !file.is_empty())
-                    {
+                    for file in one_file_each.as_slice().iter().filter(|file| !file.is_empty()) {
                         self.add_client(&dir.join(file), &dir.join(file))?;
                     }
                 }
@@ -113,8 +106,5 @@ fn missing(missing: &Path, what: &str, other: &str, found: &Path) -> Error {
 }
 
 fn invalid(path: &Path, reason: String) -> Error {
-    Error::Settings {
-        path: path.to_owned(),
-        reason,
-    }
+    Error::Settings { path: path.to_owned(), reason }
 }

@@ -71,10 +71,7 @@ impl<T> OneOrMany<T> {
 impl HostsFile {
     /// Reads the file, if it exists.
     pub(super) fn read(path: &Path) -> Result<Option<Self>, Error> {
-        let invalid = |reason: String| Error::Settings {
-            path: path.to_owned(),
-            reason,
-        };
+        let invalid = |reason: String| Error::Settings { path: path.to_owned(), reason };
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -84,9 +81,7 @@ impl HostsFile {
         };
         let text = types::text_file::without_mark(&text);
         Self::parse(text).map(Some).map_err(|error| {
-            let line = text[..error.span().map_or(0, |span| span.start)]
-                .lines()
-                .count();
+            let line = text[..error.span().map_or(0, |span| span.start)].lines().count();
             invalid(format!("line {}: {}", line.max(1), error.message()))
         })
     }

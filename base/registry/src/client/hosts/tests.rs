@@ -24,11 +24,7 @@ impl Fixture {
             std::fs::create_dir_all(path.parent().expect("has a parent")).expect("created");
             std::fs::write(path, text).expect("written");
         }
-        Self {
-            dir,
-            insecure: vec![],
-            hub_mirrors: vec![],
-        }
+        Self { dir, insecure: vec![], hub_mirrors: vec![] }
     }
 
     fn load(&self, domain: &str, purpose: Purpose) -> Result<(Vec<Host>, Host), crate::Error> {
@@ -58,8 +54,7 @@ impl Fixture {
         let (first, registry) = self.load(domain, purpose).expect("valid settings");
         assert!(!registry.is_mirror);
         let all = first.iter().chain([&registry]);
-        all.map(|host| host.object("a/b", "tags/list").to_string())
-            .collect()
+        all.map(|host| host.object("a/b", "tags/list").to_string()).collect()
     }
 }
 
@@ -128,10 +123,7 @@ fn registries_can_have_their_settings_in_a_section() {
             "{server}header = {{ a = 'top', b = 'top' }}\n[host.'{section}']\n\
              capabilities = ['pull', 'resolve']\ndial_timeout = '2s'\nheader.a = 'section'\n"
         );
-        for text in [
-            section.clone(),
-            format!("\u{feff}{}", section.replace('\n', "\r\n")),
-        ] {
+        for text in [section.clone(), format!("\u{feff}{}", section.replace('\n', "\r\n"))] {
             let file = format!("containerd/{domain}/hosts.toml");
             let fixture = Fixture::new(&[(&file, &text)]);
             for purpose in [Purpose::Pull, Purpose::Registry] {
@@ -159,9 +151,7 @@ fn sections_of_registries_keep_their_place() {
     "#;
     let fixture = Fixture::new(&[("docker/reg.example/hosts.toml", file)]);
     let (first, _) = fixture.load("reg.example", Purpose::Pull).expect("valid");
-    let hosts = first
-        .iter()
-        .map(|host| (host.url.to_string(), host.is_mirror));
+    let hosts = first.iter().map(|host| (host.url.to_string(), host.is_mirror));
     let expected = [
         ("https://reg.example/v2", false),
         ("https://other.example/v2", true),
@@ -217,11 +207,7 @@ fn insecure_registries_have_names_or_networks() {
         let (mirrors, registry) = fixture.load(domain, Purpose::Pull).expect("valid");
         assert_eq!(registry.rules.plain_http, rule, "{domain}");
         let of_mirrors = mirrors.iter().map(|host| host.rules.plain_http);
-        assert!(
-            of_mirrors
-                .into_iter()
-                .all(|rule| rule == PlainHttp::OnLoopback)
-        );
+        assert!(of_mirrors.into_iter().all(|rule| rule == PlainHttp::OnLoopback));
     }
 }
 
@@ -264,21 +250,9 @@ fn invalid_settings_name_file_and_problem() {
         ("hosts.toml", "dial_timeout = '1x'", "`1x`"),
         ("hosts.toml", "ca = 'none.pem'", "none.pem"),
         ("hosts.toml", "header = { 'a b' = 'c' }", "`a b`"),
-        (
-            "a.cert",
-            "",
-            "missing key a.key for client certificate a.cert",
-        ),
-        (
-            "a.key",
-            "",
-            "missing client certificate a.cert for key a.key",
-        ),
-        (
-            "ca.crt",
-            "-----BEGIN CERTIFICATE-----\nx",
-            "invalid certificate",
-        ),
+        ("a.cert", "", "missing key a.key for client certificate a.cert"),
+        ("a.key", "", "missing client certificate a.cert for key a.key"),
+        ("ca.crt", "-----BEGIN CERTIFICATE-----\nx", "invalid certificate"),
     ] {
         let fixture = Fixture::new(&[(&format!("docker/reg.example/{file}"), text)]);
         let error = fixture.load("reg.example", Purpose::Pull).err();

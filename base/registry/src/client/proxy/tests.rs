@@ -78,10 +78,7 @@ async fn handshake(proxy: &str, script: &[(&[u8], &[u8])]) -> std::io::Result<()
         for (request, response) in script {
             let mut received = vec![0; request.len()];
             server.read_exact(&mut received).await.expect("a request");
-            assert_eq!(
-                received.escape_ascii().to_string(),
-                request.escape_ascii().to_string()
-            );
+            assert_eq!(received.escape_ascii().to_string(), request.escape_ascii().to_string());
             server.write_all(response).await.expect("a reader");
         }
     };
@@ -99,9 +96,7 @@ async fn http_proxies_tunnel_with_connect() {
     let result = handshake(proxy, &[(request, accepted)]).await;
     result.expect("the proxy accepts");
     let refused = b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n";
-    let error = handshake(proxy, &[(request, refused)])
-        .await
-        .expect_err("refused");
+    let error = handshake(proxy, &[(request, refused)]).await.expect_err("refused");
     assert!(error.to_string().contains("407 Proxy"), "{error}");
 }
 
@@ -113,13 +108,9 @@ async fn socks_proxies_resolve_names() {
         (b"\x01\x01a\x01b", b"\x01\x00"),
         (connect, b"\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00"),
     ];
-    handshake("socks5://a:b@proxy.example", &script)
-        .await
-        .expect("the proxy accepts");
-    let script: [(&[u8], &[u8]); 2] = [
-        (b"\x05\x01\x00", b"\x05\x00"),
-        (connect, b"\x05\x05\x00\x01"),
-    ];
+    handshake("socks5://a:b@proxy.example", &script).await.expect("the proxy accepts");
+    let script: [(&[u8], &[u8]); 2] =
+        [(b"\x05\x01\x00", b"\x05\x00"), (connect, b"\x05\x05\x00\x01")];
     let result = handshake("socks5://proxy.example", &script).await;
     assert!(result.expect_err("refused").to_string().contains("code 5"));
 }

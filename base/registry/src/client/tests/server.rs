@@ -37,11 +37,7 @@ impl Server {
                 });
             }
         });
-        Self {
-            address,
-            log,
-            _tasks: tasks,
-        }
+        Self { address, log, _tasks: tasks }
     }
 
     pub(super) fn requests(&self) -> Vec<String> {
@@ -52,9 +48,7 @@ impl Server {
     pub(super) fn received(&self, text: &str) -> bool {
         let text = text.to_lowercase();
         let requests = self.requests();
-        requests
-            .iter()
-            .any(|request| request.to_lowercase().contains(&text))
+        requests.iter().any(|request| request.to_lowercase().contains(&text))
     }
 }
 
@@ -91,10 +85,7 @@ async fn serve(
 
 /// A response with a length.
 pub(super) fn response(status: &str, headers: &[&str], content: &str) -> String {
-    let headers: String = headers
-        .iter()
-        .map(|header| format!("{header}\r\n"))
-        .collect();
+    let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let len = content.len();
     format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {len}\r\n\r\n{content}")
 }

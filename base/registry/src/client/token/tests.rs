@@ -10,30 +10,14 @@ fn origin(url: &str) -> Origin {
 fn credentials_only_go_to_https_or_the_own_plain_host() {
     let [https, plain] = ["https://reg.example:5000", "http://reg.example:5000"].map(origin);
     for (text, registry, allowed) in [
-        (
-            "https://auth.example/t",
-            &https,
-            Some("https://auth.example/t"),
-        ),
-        (
-            "https://auth.example/t",
-            &plain,
-            Some("https://auth.example/t"),
-        ),
+        ("https://auth.example/t", &https, Some("https://auth.example/t")),
+        ("https://auth.example/t", &plain, Some("https://auth.example/t")),
         ("http://auth.example/t", &https, None),
         ("http://auth.example/t", &plain, None),
-        (
-            "http://reg.example:81/t",
-            &plain,
-            Some("http://reg.example:81/t"),
-        ),
+        ("http://reg.example:81/t", &plain, Some("http://reg.example:81/t")),
         ("http://reg.example:81/t", &https, None),
         // A registry behind a TLS proxy.
-        (
-            "http://reg.example/t?a=b",
-            &https,
-            Some("https://reg.example:5000/t?a=b"),
-        ),
+        ("http://reg.example/t?a=b", &https, Some("https://reg.example:5000/t?a=b")),
         ("http://sub.reg.example/t", &plain, None),
         ("https://user@auth.example/t", &https, None),
         ("file:///etc/passwd", &https, None),
@@ -50,16 +34,8 @@ fn fingerprints_distinguish_all_parts() {
         username: username.to_owned(),
         password: password.to_owned(),
     };
-    let token = Credentials::IdentityToken {
-        username: "a".to_owned(),
-        token: "b".to_owned(),
-    };
-    let all = [
-        password("a", "b"),
-        password("a", "c"),
-        password("b", "b"),
-        token,
-    ];
+    let token = Credentials::IdentityToken { username: "a".to_owned(), token: "b".to_owned() };
+    let all = [password("a", "b"), password("a", "c"), password("b", "b"), token];
     let different: std::collections::HashSet<_> = all.iter().map(fingerprint).collect();
     assert_eq!(different.len(), 4);
     assert_eq!(fingerprint(&password("a", "b")), fingerprint(&all[0]));

@@ -14,10 +14,7 @@ const RULES: &[super::super::Rule] = &[
     ("/t/Manager", &[Caller::Manager]),
     ("/t/Local", &[Caller::Local]),
     ("/t/Nodes", &[Caller::Worker, Caller::Manager]),
-    (
-        "/t/Look",
-        &[Caller::Local, Caller::Reader, Caller::Operator],
-    ),
+    ("/t/Look", &[Caller::Local, Caller::Reader, Caller::Operator]),
     ("/t/Change", &[Caller::Local, Caller::Operator]),
     ("/t/None", &[]),
 ];
@@ -44,12 +41,7 @@ fn manager() -> CallerIdentity {
 }
 
 fn local(is_allowed: bool) -> CallerIdentity {
-    CallerIdentity::Local(UnixPeer {
-        uid: 1000,
-        gid: 100,
-        pid: 7,
-        is_allowed,
-    })
+    CallerIdentity::Local(UnixPeer { uid: 1000, gid: 100, pid: 7, is_allowed })
 }
 
 fn client(role: ClientRole, cluster: u128, number: u128) -> CallerIdentity {
@@ -95,14 +87,7 @@ fn evaluate(path: &str, peer: CallerIdentity, forwarded: Option<&str>) -> Result
         registry: &registry,
     };
     let header = forwarded.map(|text| HeaderValue::from_str(text).unwrap());
-    question.decide(
-        Origin {
-            peer,
-            remote_addr: None,
-            forwarded_by: None,
-        },
-        header.as_ref(),
-    )
+    question.decide(Origin { peer, remote_addr: None, forwarded_by: None }, header.as_ref())
 }
 
 #[test]
@@ -136,13 +121,7 @@ fn callers_reach_only_allowed_rpcs() {
             assert_eq!(found.is_ok(), expected, "{path} {peer:?}");
             if !expected {
                 let caller = peer.caller();
-                assert_eq!(
-                    found,
-                    Err(Denial::NotAllowed {
-                        operation: path.to_owned(),
-                        caller
-                    })
-                );
+                assert_eq!(found, Err(Denial::NotAllowed { operation: path.to_owned(), caller }));
             }
         }
     }
@@ -154,24 +133,9 @@ fn invalid_certificates_are_denied_even_for_public_rpcs() {
     let mut expired = node(NodeRole::Manager, OURS, 20);
     expired.cert_not_after = NOW;
     let cases = [
-        (
-            node(NodeRole::Manager, THEIRS, 20),
-            Denial::OtherCluster {
-                node_id: node_id(20),
-            },
-        ),
-        (
-            node(NodeRole::Worker, OURS, 66),
-            Denial::Removed {
-                node_id: node_id(66),
-            },
-        ),
-        (
-            expired,
-            Denial::Expired {
-                node_id: node_id(20),
-            },
-        ),
+        (node(NodeRole::Manager, THEIRS, 20), Denial::OtherCluster { node_id: node_id(20) }),
+        (node(NodeRole::Worker, OURS, 66), Denial::Removed { node_id: node_id(66) }),
+        (expired, Denial::Expired { node_id: node_id(20) }),
     ];
     for path in ["/t/Anyone", "/t/Manager"] {
         for (peer, expected) in &cases {
@@ -210,25 +174,17 @@ fn revoked_and_foreign_clients_are_denied() {
         let client_66 = client_id(66);
         assert_eq!(
             evaluate(path, revoked, None),
-            Err(Denial::ClientRemoved {
-                client_id: client_66
-            })
+            Err(Denial::ClientRemoved { client_id: client_66 })
         );
         let client_id = client_id(31);
-        assert_eq!(
-            evaluate(path, foreign, None),
-            Err(Denial::ClientOfOtherCluster { client_id })
-        );
+        assert_eq!(evaluate(path, foreign, None), Err(Denial::ClientOfOtherCluster { client_id }));
     }
     let mut expired = client(ClientRole::Reader, OURS, 30);
     if let CallerIdentity::Client(client) = &mut expired {
         client.cert_not_after = NOW;
     }
     let client_id = client_id(30);
-    assert_eq!(
-        evaluate("/t/Look", expired, None),
-        Err(Denial::ClientExpired { client_id })
-    );
+    assert_eq!(evaluate("/t/Look", expired, None), Err(Denial::ClientExpired { client_id }));
 }
 
 #[test]
@@ -241,26 +197,16 @@ fn node_without_cluster_denies_certificates() {
         now: NOW,
         registry: &registry,
     };
-    let direct = |peer| Origin {
-        peer,
-        remote_addr: None,
-        forwarded_by: None,
-    };
+    let direct = |peer| Origin { peer, remote_addr: None, forwarded_by: None };
     assert!(question.decide(direct(local(true)), None).is_ok());
-    assert!(matches!(
-        question.decide(direct(manager()), None),
-        Err(Denial::OtherCluster { .. })
-    ));
+    assert!(matches!(question.decide(direct(manager()), None), Err(Denial::OtherCluster { .. })));
 }
 
 #[test]
 fn forwarded_request_is_authorized_by_original_caller() {
     let cluster = ClusterId::from_number(OURS);
     let words = |role: &str, cluster: ClusterId, number: u128, not_after: u64| {
-        format!(
-            "node/{cluster}/{role}/{}/0/{not_after}",
-            NodeId::from_number(number)
-        )
+        format!("node/{cluster}/{role}/{}/0/{not_after}", NodeId::from_number(number))
     };
     let later = NOW.0 + 1;
     let worker_words = words("worker", cluster, 10, later);
@@ -270,26 +216,17 @@ fn forwarded_request_is_authorized_by_original_caller() {
     // The forwarding manager's own permissions do not apply.
     for text in [worker_words.as_str(), "anonymous", "local/0/0/1/1"] {
         assert!(
-            matches!(
-                evaluate("/t/Manager", manager(), Some(text)),
-                Err(Denial::NotAllowed { .. })
-            ),
+            matches!(evaluate("/t/Manager", manager(), Some(text)), Err(Denial::NotAllowed { .. })),
             "{text}"
         );
     }
     assert!(evaluate("/t/Anyone", manager(), Some("anonymous")).is_ok());
     assert!(evaluate("/t/Local", manager(), Some("local/0/0/1/1")).is_ok());
     let refused = [
-        (
-            words("worker", ClusterId::from_number(THEIRS), 10, later),
-            "belongs to another cluster",
-        ),
+        (words("worker", ClusterId::from_number(THEIRS), 10, later), "belongs to another cluster"),
         (words("worker", cluster, 66, later), "has been removed"),
         (words("worker", cluster, 10, NOW.0), "has expired"),
-        (
-            "local/1000/100/7/0".to_owned(),
-            "may not use the local socket",
-        ),
+        ("local/1000/100/7/0".to_owned(), "may not use the local socket"),
         ("nonsense".to_owned(), "is malformed"),
     ];
     for (text, expected) in refused {

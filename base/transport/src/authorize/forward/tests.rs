@@ -16,20 +16,11 @@ fn node(role: NodeRole, number: u128) -> NodeIdentity {
 }
 
 fn local(is_allowed: bool) -> CallerIdentity {
-    CallerIdentity::Local(UnixPeer {
-        uid: 1000,
-        gid: 100,
-        pid: 4242,
-        is_allowed,
-    })
+    CallerIdentity::Local(UnixPeer { uid: 1000, gid: 100, pid: 4242, is_allowed })
 }
 
 fn origin(peer: CallerIdentity) -> Origin {
-    Origin {
-        peer,
-        remote_addr: None,
-        forwarded_by: None,
-    }
+    Origin { peer, remote_addr: None, forwarded_by: None }
 }
 
 #[test]
@@ -52,25 +43,11 @@ fn forwarded_callers_roundtrip() {
         for addr in [None, Some("192.0.2.1:4000"), Some("[2001:db8::1]:4000")] {
             let remote_addr = addr.map(|addr| addr.parse().unwrap());
             let mut metadata = MetadataMap::new();
-            forward(
-                &Origin {
-                    peer,
-                    remote_addr,
-                    forwarded_by: None,
-                },
-                &mut metadata,
-            );
+            forward(&Origin { peer, remote_addr, forwarded_by: None }, &mut metadata);
             let headers = metadata.into_headers();
             let found = restore(&via, &headers[FORWARD_KEY]).unwrap();
             let forwarded_by = Some(NodeId::from_number(7));
-            assert_eq!(
-                found,
-                Origin {
-                    peer,
-                    remote_addr,
-                    forwarded_by
-                }
-            );
+            assert_eq!(found, Origin { peer, remote_addr, forwarded_by });
         }
     }
 }
@@ -78,10 +55,7 @@ fn forwarded_callers_roundtrip() {
 #[test]
 fn forwarding_twice_replaces_the_header() {
     let mut metadata = MetadataMap::new();
-    forward(
-        &origin(CallerIdentity::Node(node(NodeRole::Worker, 8))),
-        &mut metadata,
-    );
+    forward(&origin(CallerIdentity::Node(node(NodeRole::Worker, 8))), &mut metadata);
     forward(&origin(CallerIdentity::Anonymous), &mut metadata);
     assert_eq!(metadata.get_all(FORWARD_KEY).iter().count(), 1);
     assert_eq!(metadata.get(FORWARD_KEY).unwrap(), "anonymous");
@@ -92,16 +66,10 @@ fn only_managers_may_forward() {
     let header = HeaderValue::from_static("anonymous");
     for (peer, caller) in [
         (CallerIdentity::Anonymous, Caller::Anyone),
-        (
-            CallerIdentity::Node(node(NodeRole::Worker, 8)),
-            Caller::Worker,
-        ),
+        (CallerIdentity::Node(node(NodeRole::Worker, 8)), Caller::Worker),
         (local(true), Caller::Local),
     ] {
-        assert_eq!(
-            restore(&origin(peer), &header),
-            Err(Denial::ForwardedBy { caller })
-        );
+        assert_eq!(restore(&origin(peer), &header), Err(Denial::ForwardedBy { caller }));
     }
 }
 
@@ -127,11 +95,7 @@ fn malformed_identities_are_rejected() {
         "local/0/0/0/yes",
     ] {
         let header = HeaderValue::from_str(text).unwrap();
-        assert_eq!(
-            restore(&via, &header),
-            Err(Denial::ForwardedMalformed),
-            "{text:?}"
-        );
+        assert_eq!(restore(&via, &header), Err(Denial::ForwardedMalformed), "{text:?}");
     }
     let header = HeaderValue::from_bytes(b"anonymous\xff").unwrap();
     assert_eq!(restore(&via, &header), Err(Denial::ForwardedMalformed));

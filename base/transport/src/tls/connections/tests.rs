@@ -55,9 +55,7 @@ async fn anonymous_limit_does_not_affect_nodes() {
     assert!(!is_closed(&worker) && !is_closed(&manager));
     let open = anonymous.iter().filter(|it| !is_closed(it)).count();
     assert_eq!(open, ANONYMOUS_MAX);
-    let same: Vec<_> = (0..200)
-        .map(|_| connections.enter(None, HERE, now))
-        .collect();
+    let same: Vec<_> = (0..200).map(|_| connections.enter(None, HERE, now)).collect();
     let open = same.iter().filter(|it| !is_closed(it)).count();
     assert_eq!(open, ANONYMOUS_PER_ADDRESS_MAX);
 }

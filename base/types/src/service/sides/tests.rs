@@ -42,10 +42,8 @@ fn working() -> Service {
 }
 
 fn paused(edit: Edit) -> Service {
-    write(&working(), edit).with_status(Some(UpdateStatus {
-        state: UpdateState::Paused,
-        ..UpdateStatus::default()
-    }))
+    write(&working(), edit)
+        .with_status(Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }))
 }
 
 /// Another image, which listens on another port.
@@ -64,10 +62,7 @@ fn changes_that_are_no_version_reach_both_sides_and_leave_the_pause() {
         rotate,
     ];
     let routes: [(Edit, Edit); 2] = [
-        (
-            |spec| label(spec, ROUTE, "a.example,port=81"),
-            |spec| label(spec, ROUTE, "a.example"),
-        ),
+        (|spec| label(spec, ROUTE, "a.example,port=81"), |spec| label(spec, ROUTE, "a.example")),
         (
             |spec| label(spec, ROUTE, "b.example,port=81,strip c.example,port=81"),
             |spec| label(spec, ROUTE, "b.example,strip=true c.example"),

@@ -127,8 +127,7 @@ fn values(spec: &LocalSpec) -> BTreeSet<String> {
             Some(")" | "]" | "}") => {}
             Some(value) => drop(values.insert(format!("{}{value}", path.concat()))),
             None => path.push(
-                text.split_once(": ")
-                    .map_or_else(String::new, |(name, _)| format!("{name}.")),
+                text.split_once(": ").map_or_else(String::new, |(name, _)| format!("{name}.")),
             ),
         }
     }
@@ -156,10 +155,7 @@ fn every_field_of_the_spec_has_a_row() {
         unchanged = &unchanged & &values(&of_flags(flags));
     }
     unchanged.retain(|value| !OF_SERVICES.iter().any(|field| value.starts_with(field)));
-    assert!(
-        unchanged.is_empty(),
-        "no row of OPTIONS changes {unchanged:#?}"
-    );
+    assert!(unchanged.is_empty(), "no row of OPTIONS changes {unchanged:#?}");
 }
 
 #[test]

@@ -69,10 +69,7 @@ fn flags_have_the_names_of_docker() {
     assert_eq!(container.groups, ["audio"]);
     assert!(container.healthcheck.is_some());
     let log = task.log_driver.as_ref().unwrap();
-    assert_eq!(
-        (&*log.name, &*log.options["max-size"]),
-        ("json-file", "10m")
-    );
+    assert_eq!((&*log.name, &*log.options["max-size"]), ("json-file", "10m"));
     let resources = &task.resources;
     assert_eq!(resources.limits.memory_bytes, 64 << 20);
     assert_eq!(resources.limits.nano_cpus, 1_500_000_000);

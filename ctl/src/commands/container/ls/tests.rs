@@ -20,9 +20,7 @@ fn web() -> Container {
         id: "a1".repeat(32),
         name: "web".to_owned(),
         image: "nginx:1@sha256:00".to_owned(),
-        command: ["sh", "-c", "echo a long command"]
-            .map(str::to_owned)
-            .into(),
+        command: ["sh", "-c", "echo a long command"].map(str::to_owned).into(),
         created: at(100),
         started: at(110),
         state: State::Running,
@@ -45,31 +43,12 @@ fn table_matches_docker() {
         let [id, image, command, created, status, ports, names] = cells;
         format!("{id:15}{image:10}{command:25}{created:21}{status:20}{ports:10}{names}\n")
     };
-    let header = [
-        "CONTAINER ID",
-        "IMAGE",
-        "COMMAND",
-        "CREATED",
-        "STATUS",
-        "PORTS",
-        "NAMES",
-    ];
+    let header = ["CONTAINER ID", "IMAGE", "COMMAND", "CREATED", "STATUS", "PORTS", "NAMES"];
     let (created, status) = ("About a minute ago", "Up About a minute");
     let command = "\"sh -c echo a long c…\"";
-    let cells = [
-        "a1a1a1a1a1a1",
-        "nginx:1",
-        command,
-        created,
-        status,
-        "",
-        "web",
-    ];
+    let cells = ["a1a1a1a1a1a1", "nginx:1", command, created, status, "", "web"];
     assert_eq!(show("", &web()), columns(header) + &columns(cells));
-    let task = Container {
-        is_task: true,
-        ..web()
-    };
+    let task = Container { is_task: true, ..web() };
     assert!(show("", &task).ends_with(" web (task)\n"));
     assert_eq!(show("--format {{.Names}}", &task), "web\n");
     assert_eq!(show("-q", &web()), "a1a1a1a1a1a1\n");
@@ -98,11 +77,7 @@ fn status_names_state_and_duration() {
         (State::Created, "", "Created"),
         (State::Running, "", "Up About a minute"),
         (State::Running, "healthy", "Up About a minute (healthy)"),
-        (
-            State::Running,
-            "starting",
-            "Up About a minute (health: starting)",
-        ),
+        (State::Running, "starting", "Up About a minute (health: starting)"),
         (State::Paused, "healthy", "Up About a minute (Paused)"),
         (State::Restarting, "", "Restarting (3) 5 seconds ago"),
         (State::Exited, "", "Exited (3) 5 seconds ago"),
@@ -119,10 +94,6 @@ fn status_names_state_and_duration() {
         };
         assert_eq!(container.status(Timestamp::from_secs(170)), expected);
     }
-    let sized = Container {
-        size_bytes: 1234,
-        total_size_bytes: 5_000_000,
-        ..web()
-    };
+    let sized = Container { size_bytes: 1234, total_size_bytes: 5_000_000, ..web() };
     assert_eq!(size(&sized), "1.23kB (virtual 5MB)");
 }

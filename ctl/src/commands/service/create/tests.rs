@@ -30,9 +30,7 @@ fn try_spec(flags: &[&str]) -> Result<ServiceSpec, String> {
     let line =
         Line::try_parse_from(["create"].iter().chain(flags)).map_err(|error| error.to_string())?;
     let local = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-    line.create
-        .into_spec(local)
-        .map_err(|error| error.to_string())
+    line.create.into_spec(local).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -44,14 +42,9 @@ fn image_alone_keeps_defaults() {
 
 #[test]
 fn arguments_after_image_are_the_command() {
-    let spec = spec(&[
-        "--name", "web", "web:1", "sh", "-c", "echo hi", "--name", "x",
-    ]);
+    let spec = spec(&["--name", "web", "web:1", "sh", "-c", "echo hi", "--name", "x"]);
     assert_eq!(spec.name, "web");
-    assert_eq!(
-        spec.task.container.args,
-        ["sh", "-c", "echo hi", "--name", "x"]
-    );
+    assert_eq!(spec.task.container.args, ["sh", "-c", "echo hi", "--name", "x"]);
 }
 
 #[test]
@@ -80,10 +73,7 @@ fn flags_set_the_container() {
     assert_eq!(container.stop_delay, Some(Duration::from_secs(11)));
     assert_eq!(container.mounts.len(), 2);
     assert_eq!(container.mounts[1].kind, MountKind::Tmpfs);
-    assert_eq!(
-        (container.ulimits[0].soft, container.ulimits[0].hard),
-        (10, 20)
-    );
+    assert_eq!((container.ulimits[0].soft, container.ulimits[0].hard), (10, 20));
     assert_eq!(container.capability_add, ["NET_ADMIN".into()].into());
     assert_eq!(container.capability_drop, ["ALL".into()].into());
     assert!(container.privileges.no_new_privileges);
@@ -110,41 +100,23 @@ fn flags_set_runtime_options() {
     );
     let container = &spec.task.container;
     assert!(container.init && container.tty && container.open_stdin);
-    assert_eq!(
-        (container.oom_score_adj, container.shm_size_bytes),
-        (-500, 1 << 30)
-    );
+    assert_eq!((container.oom_score_adj, container.shm_size_bytes), (-500, 1 << 30));
     let sysctl = ("net.core.somaxconn".into(), "77".to_owned());
     assert_eq!(container.sysctls, [sysctl].into());
     let devices = container.devices.iter().map(|device| &*device.path_on_host);
-    assert_eq!(
-        devices.collect::<Vec<_>>(),
-        ["/dev/fuse", "nvidia.com/gpu=1"]
-    );
+    assert_eq!(devices.collect::<Vec<_>>(), ["/dev/fuse", "nvidia.com/gpu=1"]);
     assert_eq!(container.device_cgroup_rules, ["c 42:* rmw"]);
     assert_eq!(container.privileges.seccomp.mode, SeccompMode::Unconfined);
     assert_eq!(container.privileges.apparmor.mode, AppArmorMode::Disabled);
     let label = &container.privileges.selinux;
-    assert_eq!(
-        (&*label.kind, &*label.user, label.disable),
-        ("t", "u", false)
-    );
+    assert_eq!((&*label.kind, &*label.user, label.disable), ("t", "u", false));
     let log = spec.task.log_driver.as_ref().unwrap();
     assert_eq!((&*log.name, &*log.options["max-file"]), ("local", "3"));
     let resources = &spec.task.resources;
     assert_eq!(resources.reservations.generic.0["gpu"], 2);
-    assert_eq!(
-        (resources.swap_bytes, resources.memory_swappiness),
-        (Some(32 << 20), Some(10))
-    );
-    assert_eq!(
-        (resources.cpu.shares, &*resources.cpu.cpuset_cpus),
-        (512, "0-1")
-    );
-    assert_eq!(
-        (resources.block_io.weight, resources.block_io.limits.len()),
-        (300, 2)
-    );
+    assert_eq!((resources.swap_bytes, resources.memory_swappiness), (Some(32 << 20), Some(10)));
+    assert_eq!((resources.cpu.shares, &*resources.cpu.cpuset_cpus), (512, "0-1"));
+    assert_eq!((resources.block_io.weight, resources.block_io.limits.len()), (300, 2));
     assert_eq!(resources.block_io.limits[0].rate, 1 << 20);
 }
 
@@ -161,15 +133,9 @@ fn flags_set_placement_and_resources() {
     assert_eq!(task.placement.constraints, ["node.role==worker"]);
     assert_eq!(task.placement.preferences, ["node.labels.zone"]);
     let limits = task.resources.limits;
-    assert_eq!(
-        (limits.nano_cpus, limits.memory_bytes, limits.pids),
-        (500_000_000, 64 << 20, 100)
-    );
+    assert_eq!((limits.nano_cpus, limits.memory_bytes, limits.pids), (500_000_000, 64 << 20, 100));
     let reserved = &task.resources.reservations;
-    assert_eq!(
-        (reserved.nano_cpus, reserved.memory_bytes),
-        (100_000_000, 32 << 20)
-    );
+    assert_eq!((reserved.nano_cpus, reserved.memory_bytes), (100_000_000, 32 << 20));
 }
 
 #[test]
@@ -187,25 +153,13 @@ fn flags_set_restart_and_update_policy() {
     assert_eq!((restart.delay, restart.max_attempts), (Duration::ZERO, 3));
     assert_eq!(restart.window, Duration::from_secs(120));
     let update = &spec.update_config;
-    assert_eq!(
-        (update.parallelism, update.delay),
-        (0, Duration::from_secs(1))
-    );
-    assert_eq!(
-        (update.monitor, update.max_failure_ratio),
-        (Duration::ZERO, 0.5)
-    );
+    assert_eq!((update.parallelism, update.delay), (0, Duration::from_secs(1)));
+    assert_eq!((update.monitor, update.max_failure_ratio), (Duration::ZERO, 0.5));
     assert_eq!(update.failure_action, FailureAction::Rollback);
     assert_eq!(update.order, UpdateOrder::StartFirst);
     let rollback = &spec.rollback_config;
-    assert_eq!(
-        (rollback.parallelism, rollback.delay),
-        (2, Duration::from_secs(2))
-    );
-    assert_eq!(
-        (rollback.monitor, rollback.max_failure_ratio),
-        (Duration::from_secs(3), 1.0)
-    );
+    assert_eq!((rollback.parallelism, rollback.delay), (2, Duration::from_secs(2)));
+    assert_eq!((rollback.monitor, rollback.max_failure_ratio), (Duration::from_secs(3), 1.0));
     assert_eq!(rollback.failure_action, FailureAction::Continue);
     assert_eq!(rollback.order, UpdateOrder::StopFirst);
 }
@@ -232,13 +186,7 @@ fn env_flags_override_env_files() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("env");
     std::fs::write(&path, "# settings\nA=1\nB=2\nHOME\n").unwrap();
-    let spec = spec(&[
-        "--env",
-        "B=3",
-        "--env-file",
-        path.to_str().unwrap(),
-        "web:1",
-    ]);
+    let spec = spec(&["--env", "B=3", "--env-file", path.to_str().unwrap(), "web:1"]);
     assert_eq!(spec.task.container.env, ["A=1", "B=3", "HOME=/root"]);
     let missing = try_spec(&["--env-file", "/nope/env", "web:1"]).unwrap_err();
     assert!(missing.starts_with("/nope/env: "), "{missing}");
@@ -250,35 +198,17 @@ fn invalid_flags_are_rejected() {
         (vec![], "required"),
         (vec!["--replicas", "-1", "web"], "it cannot be negative"),
         (vec!["--replicas", "x", "web"], "it must be a whole number"),
-        (
-            vec!["--mode", "global", "--replicas", "2", "web"],
-            "can only be used with replicated or",
-        ),
-        (
-            vec!["--mode", "job", "web"],
-            "possible values: replicated, global",
-        ),
+        (vec!["--mode", "global", "--replicas", "2", "web"], "can only be used with replicated or"),
+        (vec!["--mode", "job", "web"], "possible values: replicated, global"),
         (vec!["--limit-memory", "-1", "web"], "it must be a size"),
         (vec!["--limit-cpu", "-1", "web"], "it cannot be negative"),
-        (
-            vec!["--restart-delay", "-1s", "web"],
-            "it cannot be negative",
-        ),
+        (vec!["--restart-delay", "-1s", "web"], "it cannot be negative"),
         (vec!["--restart-delay", "5", "web"], "it must be a duration"),
-        (
-            vec!["--mount", "type=floppy,dst=/a", "web"],
-            "unknown mount type",
-        ),
+        (vec!["--mount", "type=floppy,dst=/a", "web"], "unknown mount type"),
         (vec!["--ulimit", "nofile", "web"], "it must be NAME=SOFT"),
         (vec!["--label", "=x", "web"], "it must be KEY=VALUE"),
-        (
-            vec!["--log-opt", "max-size=1m", "web"],
-            "--log-driver <DRIVER>",
-        ),
-        (
-            vec!["--placement-pref", "zone", "web"],
-            "it must be spread=",
-        ),
+        (vec!["--log-opt", "max-size=1m", "web"], "--log-driver <DRIVER>"),
+        (vec!["--placement-pref", "zone", "web"], "it must be spread="),
         (vec!["--entrypoint", "'x", "web"], "is not closed"),
         (vec!["-e", "=x", "web"], "must be NAME=value or NAME"),
         (vec!["--nope", "web"], "unexpected argument '--nope'"),

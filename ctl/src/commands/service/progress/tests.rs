@@ -23,16 +23,10 @@ fn running(slot: u64) -> TaskProgress {
 
 fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>) -> Progress {
     let service = Service {
-        update_status: status.map(|state| UpdateStatus {
-            state,
-            ..UpdateStatus::default()
-        }),
+        update_status: status.map(|state| UpdateStatus { state, ..UpdateStatus::default() }),
         ..Service::new(
             ServiceId::from_number(1),
-            ServiceSpec {
-                mode: ServiceMode::Replicated { replicas },
-                ..ServiceSpec::default()
-            },
+            ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() },
         )
     };
     let view = ServiceView {
@@ -40,12 +34,7 @@ fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>
         desired_tasks: replicas,
         ..ServiceView::default()
     };
-    Progress::read(ServiceProgress {
-        service: Some(view),
-        tasks,
-    })
-    .unwrap()
-    .unwrap()
+    Progress::read(ServiceProgress { service: Some(view), tasks }).unwrap().unwrap()
 }
 
 #[test]
@@ -55,42 +44,12 @@ fn convergence_depends_on_tasks_and_update() {
     let stale = |slot| task(slot, Running, Running, false, "");
     for (name, replicas, status, tasks, expected) in [
         ("nothing yet", 2, None, vec![], Convergence::Progressing),
-        (
-            "one of two",
-            2,
-            None,
-            vec![running(1)],
-            Convergence::Progressing,
-        ),
-        (
-            "both",
-            2,
-            None,
-            vec![running(1), running(2)],
-            Convergence::Stable,
-        ),
+        ("one of two", 2, None, vec![running(1)], Convergence::Progressing),
+        ("both", 2, None, vec![running(1), running(2)], Convergence::Stable),
         ("scaled to nothing", 0, None, vec![], Convergence::Converged),
-        (
-            "one above the limit",
-            1,
-            None,
-            vec![running(1), running(2)],
-            Convergence::Progressing,
-        ),
-        (
-            "old spec",
-            1,
-            None,
-            vec![stale(1)],
-            Convergence::Progressing,
-        ),
-        (
-            "old beside new",
-            1,
-            None,
-            vec![stale(1), running(1)],
-            Convergence::Progressing,
-        ),
+        ("one above the limit", 1, None, vec![running(1), running(2)], Convergence::Progressing),
+        ("old spec", 1, None, vec![stale(1)], Convergence::Progressing),
+        ("old beside new", 1, None, vec![stale(1), running(1)], Convergence::Progressing),
         (
             "preparing",
             1,
@@ -102,40 +61,13 @@ fn convergence_depends_on_tasks_and_update() {
             "replacement waits",
             1,
             None,
-            vec![
-                task(1, Failed, Shutdown, true, "x"),
-                task(1, Pending, Ready, true, ""),
-            ],
+            vec![task(1, Failed, Shutdown, true, "x"), task(1, Pending, Ready, true, "")],
             Convergence::Progressing,
         ),
-        (
-            "updating",
-            1,
-            Some(UpdateState::Updating),
-            vec![running(1)],
-            Convergence::Progressing,
-        ),
-        (
-            "updated",
-            1,
-            Some(UpdateState::Completed),
-            vec![running(1)],
-            Convergence::Converged,
-        ),
-        (
-            "updated, then failed",
-            1,
-            Some(UpdateState::Completed),
-            vec![],
-            Convergence::Progressing,
-        ),
-        (
-            "paused",
-            2,
-            Some(UpdateState::Paused),
-            vec![running(1)],
-            Convergence::Paused,
-        ),
+        ("updating", 1, Some(UpdateState::Updating), vec![running(1)], Convergence::Progressing),
+        ("updated", 1, Some(UpdateState::Completed), vec![running(1)], Convergence::Converged),
+        ("updated, then failed", 1, Some(UpdateState::Completed), vec![], Convergence::Progressing),
+        ("paused", 2, Some(UpdateState::Paused), vec![running(1)], Convergence::Paused),
         (
             "rolling back",
             1,
@@ -150,20 +82,8 @@ fn convergence_depends_on_tasks_and_update() {
             vec![running(1)],
             Convergence::RolledBack,
         ),
-        (
-            "rollback paused",
-            1,
-            Some(UpdateState::RollbackPaused),
-            vec![],
-            Convergence::Paused,
-        ),
-        (
-            "ended",
-            1,
-            None,
-            vec![task(1, Complete, Shutdown, true, "")],
-            Convergence::Ended,
-        ),
+        ("rollback paused", 1, Some(UpdateState::RollbackPaused), vec![], Convergence::Paused),
+        ("ended", 1, None, vec![task(1, Complete, Shutdown, true, "")], Convergence::Ended),
         (
             "ended, to be replaced",
             1,
@@ -175,18 +95,11 @@ fn convergence_depends_on_tasks_and_update() {
             "one ended, one starts",
             2,
             None,
-            vec![
-                task(1, Complete, Shutdown, true, ""),
-                task(2, Preparing, Running, true, ""),
-            ],
+            vec![task(1, Complete, Shutdown, true, ""), task(2, Preparing, Running, true, "")],
             Convergence::Progressing,
         ),
     ] {
-        assert_eq!(
-            progress(replicas, status, tasks).convergence(),
-            expected,
-            "{name}"
-        );
+        assert_eq!(progress(replicas, status, tasks).convergence(), expected, "{name}");
     }
 }
 
@@ -228,11 +141,7 @@ fn failed_tasks_do_not_complete_successfully() {
 
 #[test]
 fn removed_service_has_no_progress() {
-    assert!(
-        Progress::read(ServiceProgress::default())
-            .unwrap()
-            .is_none()
-    );
+    assert!(Progress::read(ServiceProgress::default()).unwrap().is_none());
 }
 
 #[test]

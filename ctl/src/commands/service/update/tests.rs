@@ -13,10 +13,7 @@ struct Line {
 }
 
 fn stored() -> ServiceSpec {
-    let mut spec = ServiceSpec {
-        name: "web".into(),
-        ..ServiceSpec::default()
-    };
+    let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
     spec.labels.insert("owner".into(), "ops".into());
     let task = Arc::make_mut(&mut spec.task);
     task.placement.constraints = vec!["node.role==worker".into()];
@@ -58,12 +55,7 @@ fn changes_cannot_be_combined_with_rollback() {
         line.map(drop).map_err(|error| error.kind())
     };
     assert_eq!(parse(&["--detach", "--quiet"]), Ok(()));
-    for change in [
-        "--image=x",
-        "--env-add=A=1",
-        "--replicas=2",
-        "--limit-cpu=1",
-    ] {
+    for change in ["--image=x", "--env-add=A=1", "--replicas=2", "--limit-cpu=1"] {
         let refused = Err(clap::error::ErrorKind::ArgumentConflict);
         assert_eq!(parse(&[change]), refused, "{change}");
     }
@@ -71,14 +63,7 @@ fn changes_cannot_be_combined_with_rollback() {
 
 #[test]
 fn single_values_are_replaced() {
-    let spec = update(&[
-        "--image",
-        "web:2",
-        "--args",
-        "serve --loud",
-        "--replicas",
-        "4",
-    ]);
+    let spec = update(&["--image", "web:2", "--args", "serve --loud", "--replicas", "4"]);
     assert_eq!(spec.task.container.image, "web:2");
     assert_eq!(spec.task.container.args, ["serve", "--loud"]);
     assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 4 });
@@ -169,12 +154,7 @@ fn lists_are_changed_item_by_item() {
     assert_eq!(task.placement.preferences, ["node.labels.zone"]);
     assert_eq!(task.container.mounts.len(), 1);
     assert_eq!(task.container.mounts[0].kind, MountKind::Tmpfs);
-    let limits: Vec<_> = task
-        .container
-        .ulimits
-        .iter()
-        .map(|u| (&*u.name, u.soft))
-        .collect();
+    let limits: Vec<_> = task.container.ulimits.iter().map(|u| (&*u.name, u.soft)).collect();
     assert_eq!(limits, [("nofile", 9), ("nproc", 7)]);
     assert_eq!(task.container.groups, ["audio"]);
     assert_eq!(task.networks[0].target, NetworkTarget::Host);
@@ -220,13 +200,7 @@ fn dns_settings_are_added_and_removed() {
 #[test]
 fn mount_with_same_target_is_replaced() {
     let spec = update(&["--mount-add", "type=bind,src=/new,dst=/b"]);
-    let sources: Vec<_> = spec
-        .task
-        .container
-        .mounts
-        .iter()
-        .map(|m| &*m.source)
-        .collect();
+    let sources: Vec<_> = spec.task.container.mounts.iter().map(|m| &*m.source).collect();
     assert_eq!(sources, ["/new"]);
 }
 
@@ -241,42 +215,20 @@ fn cap_add_and_cap_drop_cancel_each_other() {
     };
     for (flags, added, dropped) in [
         (vec!["--cap-add", "net_raw"], vec![], vec![]),
-        (
-            vec!["--cap-add", "SYS_TIME"],
-            vec!["CAP_SYS_TIME"],
-            vec!["CAP_NET_RAW"],
-        ),
-        (
-            vec!["--cap-drop", "CHOWN"],
-            vec![],
-            vec!["CAP_NET_RAW", "CAP_CHOWN"],
-        ),
+        (vec!["--cap-add", "SYS_TIME"], vec!["CAP_SYS_TIME"], vec!["CAP_NET_RAW"]),
+        (vec!["--cap-drop", "CHOWN"], vec![], vec!["CAP_NET_RAW", "CAP_CHOWN"]),
         (vec!["--cap-drop", "RESET"], vec![], vec![]),
-        (
-            vec!["--cap-add", "RESET", "--cap-add", "ALL"],
-            vec!["ALL"],
-            vec![],
-        ),
+        (vec!["--cap-add", "RESET", "--cap-add", "ALL"], vec!["ALL"], vec![]),
     ] {
-        assert_eq!(
-            change(&flags),
-            (owned(&added), owned(&dropped)),
-            "{flags:?}"
-        );
+        assert_eq!(change(&flags), (owned(&added), owned(&dropped)), "{flags:?}");
     }
 }
 
 #[test]
 fn invalid_flags_are_rejected() {
-    let mut global = ServiceSpec {
-        mode: ServiceMode::Global {},
-        ..stored()
-    };
+    let mut global = ServiceSpec { mode: ServiceMode::Global {}, ..stored() };
     for (flags, words) in [
-        (
-            vec!["--replicas", "2"],
-            "can only be used with replicated or",
-        ),
+        (vec!["--replicas", "2"], "can only be used with replicated or"),
         (vec!["--args", "'x"], "invalid value \"'x\" for --args"),
         (vec!["--rollback", "--image", "x"], "cannot be used with"),
         (vec!["--mount-add", "type=bind"], "target is required"),
@@ -294,11 +246,6 @@ fn log_driver_is_replaced_with_its_options() {
         spec.task.log_driver.clone()
     };
     assert_eq!(after(&["--args", "x"]).unwrap().options["max-size"], "1m");
-    assert!(
-        after(&["--log-driver", "local"])
-            .unwrap()
-            .options
-            .is_empty()
-    );
+    assert!(after(&["--log-driver", "local"]).unwrap().options.is_empty());
     assert_eq!(after(&["--log-driver", ""]), None);
 }

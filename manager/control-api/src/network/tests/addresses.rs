@@ -5,31 +5,16 @@ use super::*;
 #[tokio::test]
 async fn invalid_addresses_are_rejected() {
     let table: &[Case] = &[
-        (
-            |s| s.pools = vec![pool("10.1.0.5/24")],
-            "did you mean 10.1.0.0/24?",
-        ),
-        (
-            |s| s.pools = vec![pool("10.1.0.0/31")],
-            "it must be /8 to /30",
-        ),
-        (
-            |s| s.pools = vec![pool("0.0.0.0/0")],
-            "it must be /8 to /30",
-        ),
-        (
-            |s| s.pools = vec![pool("127.0.1.0/24")],
-            "which is reserved for loopback",
-        ),
+        (|s| s.pools = vec![pool("10.1.0.5/24")], "did you mean 10.1.0.0/24?"),
+        (|s| s.pools = vec![pool("10.1.0.0/31")], "it must be /8 to /30"),
+        (|s| s.pools = vec![pool("0.0.0.0/0")], "it must be /8 to /30"),
+        (|s| s.pools = vec![pool("127.0.1.0/24")], "which is reserved for loopback"),
         (|s| s.pools = vec![pool("239.0.0.0/24")], "multicast"),
         (
             |s| s.pools = vec![pool("10.1.0.0/24"), pool("10.1.0.128/25")],
             "overlaps with 10.1.0.0/24",
         ),
-        (
-            |s| s.pools = vec![pool("fd00::/64")],
-            "an IPv6 subnet requires --ipv6",
-        ),
+        (|s| s.pools = vec![pool("fd00::/64")], "an IPv6 subnet requires --ipv6"),
         (
             |s| {
                 s.ipv6 = true;
@@ -72,31 +57,14 @@ async fn invalid_addresses_are_rejected() {
 #[tokio::test]
 async fn conflicting_networks_are_rejected() {
     let fixture = Fixture::new(1, 0).await;
-    assert_eq!(
-        create(
-            &fixture,
-            network("a", |s| s.pools = vec![pool("10.1.0.0/24")])
-        )
-        .await,
-        "ok"
-    );
-    let overlap = create(
-        &fixture,
-        network("b", |s| s.pools = vec![pool("10.1.0.0/16")]),
-    )
-    .await;
+    assert_eq!(create(&fixture, network("a", |s| s.pools = vec![pool("10.1.0.0/24")])).await, "ok");
+    let overlap = create(&fixture, network("b", |s| s.pools = vec![pool("10.1.0.0/16")])).await;
     assert!(overlap.starts_with("subnet 10.1.0.0/16 overlaps with 10.1.0.0/24 of network a"));
     let same = create(&fixture, network("A", |_| {})).await;
     assert!(same.contains("network A already exists"), "{same}");
-    assert_eq!(
-        create(&fixture, network("in", |s| s.ingress = true)).await,
-        "ok"
-    );
+    assert_eq!(create(&fixture, network("in", |s| s.ingress = true)).await, "ok");
     let second = create(&fixture, network("in2", |s| s.ingress = true)).await;
-    assert!(
-        second.contains("ingress network in already exists"),
-        "{second}"
-    );
+    assert!(second.contains("ingress network in already exists"), "{second}");
     let missing = create(
         &fixture,
         network("c", |s| {
@@ -128,15 +96,9 @@ async fn conflicting_networks_are_rejected() {
     assert!(used.to_string().contains("in use by network lan"), "{used}");
     let removed = fixture.api.remove_network("in").await.unwrap();
     assert_eq!(removed.spec.name, "in");
-    assert_eq!(
-        create(&fixture, network("in2", |s| s.ingress = true)).await,
-        "ok"
-    );
+    assert_eq!(create(&fixture, network("in2", |s| s.ingress = true)).await, "ok");
     let predefined = fixture.api.remove_network("bridge").await.unwrap_err();
-    assert!(
-        predefined.to_string().contains("predefined network"),
-        "{predefined}"
-    );
+    assert!(predefined.to_string().contains("predefined network"), "{predefined}");
     let unknown = fixture.api.remove_network("zzz").await.unwrap_err();
     assert_eq!(unknown.to_string(), "network zzz not found");
 }

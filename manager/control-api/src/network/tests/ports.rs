@@ -9,40 +9,22 @@ async fn published_ports_are_unique() {
     let early = create_service(&fixture, publishing("web", 80, Ingress)).await;
     assert!(early.contains("no ingress network exists"), "{early}");
     create(&fixture, network("ingress", |s| s.ingress = true)).await;
-    assert_eq!(
-        create_service(&fixture, publishing("web", 80, Ingress)).await,
-        "ok"
-    );
+    assert_eq!(create_service(&fixture, publishing("web", 80, Ingress)).await, "ok");
     for mode in [Ingress, Host] {
         let taken = create_service(&fixture, publishing("api", 80, mode)).await;
-        assert!(
-            taken.starts_with("port 80/tcp is already in use by service web"),
-            "{taken}"
-        );
+        assert!(taken.starts_with("port 80/tcp is already in use by service web"), "{taken}");
     }
-    assert_eq!(
-        create_service(&fixture, publishing("host1", 81, Host)).await,
-        "ok"
-    );
-    assert_eq!(
-        create_service(&fixture, publishing("host2", 81, Host)).await,
-        "ok"
-    );
+    assert_eq!(create_service(&fixture, publishing("host1", 81, Host)).await, "ok");
+    assert_eq!(create_service(&fixture, publishing("host2", 81, Host)).await, "ok");
     let removal = fixture.api.remove_network("ingress").await.unwrap_err();
-    assert!(
-        removal.to_string().contains("in use by service web"),
-        "{removal}"
-    );
+    assert!(removal.to_string().contains("in use by service web"), "{removal}");
 }
 
 #[tokio::test]
 async fn invalid_ports_are_rejected() {
     type Change = fn(&mut ServiceSpec);
     let table: [(Change, &str); 10] = [
-        (
-            |s| s.endpoint.mode = EndpointMode::Dnsrr,
-            "can't be used with dnsrr mode: use mode=host",
-        ),
+        (|s| s.endpoint.mode = EndpointMode::Dnsrr, "can't be used with dnsrr mode: use mode=host"),
         (
             |s| {
                 s.endpoint.mode = EndpointMode::Dnsrr;
@@ -50,10 +32,7 @@ async fn invalid_ports_are_rejected() {
             },
             "affinity can't be used with dnsrr mode",
         ),
-        (
-            |s| s.endpoint.ports[0].target_port = 0,
-            "is required: use 1 to 65535",
-        ),
+        (|s| s.endpoint.ports[0].target_port = 0, "is required: use 1 to 65535"),
         (
             |s| {
                 let port = s.endpoint.ports[0].clone();
@@ -61,14 +40,8 @@ async fn invalid_ports_are_rejected() {
             },
             "duplicate published ports: 80/tcp",
         ),
-        (
-            |s| s.endpoint.ports[0].host_ip = "224.0.0.1".parse().ok(),
-            "omit it to publish on all",
-        ),
-        (
-            |s| s.endpoint.ports[0].interface = "a/b".into(),
-            "is not a valid interface name",
-        ),
+        (|s| s.endpoint.ports[0].host_ip = "224.0.0.1".parse().ok(), "omit it to publish on all"),
+        (|s| s.endpoint.ports[0].interface = "a/b".into(), "is not a valid interface name"),
         (
             |s| {
                 s.endpoint.ports[0].mode = PublishMode::Host;
@@ -92,9 +65,6 @@ async fn invalid_ports_are_rejected() {
         let mut spec = publishing("web", 80, PublishMode::Ingress);
         change(&mut spec);
         let outcome = create_service(&fixture, spec).await;
-        assert!(
-            outcome.contains(expected),
-            "{outcome:?} does not contain {expected:?}"
-        );
+        assert!(outcome.contains(expected), "{outcome:?} does not contain {expected:?}");
     }
 }

@@ -23,20 +23,13 @@ async fn services_require_existing_networks() {
         (&["front", "host"], "cannot use another network"),
     ] {
         let outcome = create_service(&fixture, on(networks)).await;
-        assert!(
-            outcome.contains(expected),
-            "{outcome:?} does not contain {expected:?}"
-        );
+        assert!(outcome.contains(expected), "{outcome:?} does not contain {expected:?}");
     }
     assert_eq!(create_service(&fixture, on(&["Front"])).await, "ok");
     let service = fixture.api.get_service("web").unwrap().service;
     let front = fixture.api.get_network("front").unwrap();
     let id = front.view.network.id.to_string();
-    assert_eq!(
-        service.spec.task.networks[0].target.to_string(),
-        id,
-        "names are replaced by IDs"
-    );
+    assert_eq!(service.spec.task.networks[0].target.to_string(), id, "names are replaced by IDs");
     assert_eq!(front.services[0].name, "web");
     let check_errors = fixture.api.remove_network("front").await.unwrap_err();
     assert_eq!(
@@ -71,42 +64,26 @@ async fn details_show_free_addresses() {
         .await;
     let service = fixture.api.get_service("web").unwrap().service.id;
     let endpoint = Endpoint {
-        virtual_ips: vec![VirtualIp {
-            network: id,
-            address: "10.0.0.2/29".parse().unwrap(),
-        }],
+        virtual_ips: vec![VirtualIp { network: id, address: "10.0.0.2/29".parse().unwrap() }],
         ..Endpoint::default()
     };
-    fixture
-        .act(Action::ServiceEndpoint { service, endpoint })
-        .await;
+    fixture.act(Action::ServiceEndpoint { service, endpoint }).await;
     let details = fixture.api.get_network("front").unwrap();
     let used = details.view.subnets[0];
     assert_eq!((used.addresses, used.free), (5, 4));
-    assert_eq!(
-        details.services[0].virtual_ips[0].to_string(),
-        "10.0.0.2/29"
-    );
+    assert_eq!(details.services[0].virtual_ips[0].to_string(), "10.0.0.2/29");
     assert_eq!(details.view.problem, "");
     let all = (2..=6).map(|last| VirtualIp {
         network: id,
         address: format!("10.0.0.{last}/29").parse().unwrap(),
     });
-    let endpoint = Endpoint {
-        virtual_ips: all.collect(),
-        ..Endpoint::default()
-    };
-    fixture
-        .act(Action::ServiceEndpoint { service, endpoint })
-        .await;
+    let endpoint = Endpoint { virtual_ips: all.collect(), ..Endpoint::default() };
+    fixture.act(Action::ServiceEndpoint { service, endpoint }).await;
     let full = fixture.api.get_network("front").unwrap().view;
     assert_eq!(full.subnets[0].free, 0);
     assert!(full.problem.contains("no free address in 10.0.0.0/29"));
     let list = fixture.api.list_networks(&[]).unwrap();
-    let names: Vec<_> = list
-        .iter()
-        .map(|view| view.network.spec.name.clone())
-        .collect();
+    let names: Vec<_> = list.iter().map(|view| view.network.spec.name.clone()).collect();
     assert_eq!(names, ["bridge", "host", "none", "front"]);
     assert!(fixture.api.get_network("none").unwrap().view.predefined);
     let error = fixture.api.get_network("nope").unwrap_err();

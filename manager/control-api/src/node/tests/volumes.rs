@@ -19,10 +19,7 @@ async fn cluster() -> Fixture {
         let description = node.description.as_mut().unwrap();
         description.feature_level = types::FEATURE_LEVEL;
         if number == 2 {
-            let volume = |name: &str| NodeVolume {
-                name: name.to_owned(),
-                ..NodeVolume::default()
-            };
+            let volume = |name: &str| NodeVolume { name: name.to_owned(), ..NodeVolume::default() };
             description.volumes = ["agent", "db", "off", "old"].map(volume).into();
         }
         fixture.act(Action::Update(node.into())).await;
@@ -54,9 +51,7 @@ async fn cluster() -> Fixture {
         let service = fixture.api.create_service(spec).await.unwrap().service;
         for (slot, node) in tasks {
             number += 1;
-            fixture
-                .task(number, &service, *slot, *node, TaskState::Running)
-                .await;
+            fixture.task(number, &service, *slot, *node, TaskState::Running).await;
         }
     }
     fixture
@@ -72,10 +67,7 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
     let fixture = cluster().await;
     let version = fixture.store.state().version();
     let plan = async |node, availability| {
-        let spec = NodeSpec {
-            availability,
-            ..NodeSpec::default()
-        };
+        let spec = NodeSpec { availability, ..NodeSpec::default() };
         fixture.api.plan_node_update(node, spec).await
     };
     let drain = plan("n2", Availability::Drain).await.unwrap();
@@ -86,17 +78,9 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
             "service db will stay down: waiting for volume db on node n2, whose availability is drain",
         ]
     );
-    let tasks = drain
-        .tasks
-        .iter()
-        .filter(|task| !task.name.starts_with("agent"));
-    let tasks: Vec<_> = tasks
-        .map(|task| format!("{:?} {}", task.effect, task.name))
-        .collect();
-    assert_eq!(
-        tasks,
-        ["Stop db.1", "Wait db.1", "Stop web.1", "Start web.1"]
-    );
+    let tasks = drain.tasks.iter().filter(|task| !task.name.starts_with("agent"));
+    let tasks: Vec<_> = tasks.map(|task| format!("{:?} {}", task.effect, task.name)).collect();
+    assert_eq!(tasks, ["Stop db.1", "Wait db.1", "Stop web.1", "Start web.1"]);
     for (node, availability) in [("n2", Availability::Pause), ("n3", Availability::Drain)] {
         assert_eq!(plan(node, availability).await.unwrap().warnings, [""; 0]);
     }

@@ -94,9 +94,7 @@ async fn scaling_changes_neither_result_nor_fields_of_a_deployment() {
     let fixture = Fixture::new(1, 0).await;
     fixture.service("web").await;
     set_image(&fixture, "web:2").await;
-    fixture
-        .task(1, &web(&fixture), 1, 1, TaskState::Running)
-        .await;
+    fixture.task(1, &web(&fixture), 1, 1, TaskState::Running).await;
     store_results(&fixture).await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
     change(&fixture, |spec| spec.mode = scaled).await;
@@ -138,10 +136,7 @@ async fn repeated_rollback_names_the_original_deployment() {
 async fn rollback_names_valid_numbers_and_removed_objects() {
     let fixture = Fixture::new(1, 0).await;
     fixture.service("web").await;
-    let site = ConfigSpec {
-        name: "site".into(),
-        ..ConfigSpec::default()
-    };
+    let site = ConfigSpec { name: "site".into(), ..ConfigSpec::default() };
     let site = fixture.api.create_config(site, vec![7]).await.unwrap();
     let namesake = site.spec.clone();
     let reference = ConfigReference {
@@ -190,10 +185,8 @@ async fn earlier_image_needs_an_available_node() {
     assert!(error.to_string().contains("that no node has"), "{error}");
 
     let mut node = Node::clone(&fixture.api.get_node("n2").unwrap().node);
-    node.description.as_mut().unwrap().images = vec![NodeImage {
-        digests: vec![digest],
-        ..NodeImage::default()
-    }];
+    node.description.as_mut().unwrap().images =
+        vec![NodeImage { digests: vec![digest], ..NodeImage::default() }];
     fixture.act(Action::Update(node.into())).await;
     fixture.api.check_earlier_image(&spec).await.unwrap();
 
@@ -222,10 +215,8 @@ async fn result_follows_the_update_or_else_the_tasks() {
         fixture.service("web").await;
         let mut service = web(&fixture);
         service.spec.update_config.failure_action = action;
-        let service = service.with_status(update.map(|state| UpdateStatus {
-            state,
-            ..UpdateStatus::default()
-        }));
+        let service = service
+            .with_status(update.map(|state| UpdateStatus { state, ..UpdateStatus::default() }));
         fixture.act(Action::Update(service.into())).await;
         fixture.task(1, &web(&fixture), 1, 1, task).await;
         store_results(&fixture).await;
@@ -243,10 +234,7 @@ async fn result_follows_the_update_or_else_the_tasks() {
 #[tokio::test]
 async fn only_readers_of_the_audit_log_see_users() {
     let mut fixture = Fixture::new(1, 0).await;
-    fixture.api.author = Some(Arc::new(Author {
-        user: "client ci".into(),
-        ..Author::default()
-    }));
+    fixture.api.author = Some(Arc::new(Author { user: "client ci".into(), ..Author::default() }));
     fixture.service("web").await;
     for (caller, user) in [(Caller::Operator, "client ci"), (Caller::Reader, "")] {
         let api = fixture.api.as_caller(caller);
@@ -263,9 +251,7 @@ async fn deployment_during_a_rollback_does_not_return_to_the_abandoned_version()
     fixture.task(1, &first, 1, 1, TaskState::Running).await;
     store_results(&fixture).await;
     set_image(&fixture, "web:2").await;
-    fixture
-        .task(2, &web(&fixture), 1, 1, TaskState::Running)
-        .await;
+    fixture.task(2, &web(&fixture), 1, 1, TaskState::Running).await;
     store_results(&fixture).await;
     roll_back(&fixture, 1).await.unwrap();
     set_image(&fixture, "web:3").await;

@@ -32,20 +32,14 @@ async fn upgraded() -> Fixture {
 fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
     let labels = [(key, value), (STACK_LABEL, "shop")]
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    ServiceSpec {
-        labels: labels.into(),
-        ..spec(name)
-    }
+    ServiceSpec { labels: labels.into(), ..spec(name) }
 }
 
 async fn update(fixture: &Fixture, name: &str, edit: Edit) -> Result<ServiceChanged, Error> {
     let read = fixture.api.get_service(name)?.service;
     let mut spec = read.spec.clone();
     edit(&mut spec);
-    fixture
-        .api
-        .update_service(UpdateService::to(read.id, read.meta.version, spec))
-        .await
+    fixture.api.update_service(UpdateService::to(read.id, read.meta.version, spec)).await
 }
 
 fn new_image(spec: &mut ServiceSpec) {
@@ -53,11 +47,7 @@ fn new_image(spec: &mut ServiceSpec) {
 }
 
 fn publish(spec: &mut ServiceSpec, mode: PublishMode) {
-    spec.endpoint.ports.push(PublishedPort {
-        target_port: 80,
-        mode,
-        ..PublishedPort::default()
-    });
+    spec.endpoint.ports.push(PublishedPort { target_port: 80, mode, ..PublishedPort::default() });
 }
 
 fn level(fixture: &Fixture) -> u32 {
@@ -94,37 +84,16 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
     ] {
         let mut spec = labeled("web", key, value);
         edit(&mut spec);
-        let error = fixture
-            .api
-            .create_service(spec)
-            .await
-            .unwrap_err()
-            .to_string();
-        assert!(
-            [key, value, expected]
-                .iter()
-                .all(|part| error.contains(part)),
-            "{error}"
-        );
+        let error = fixture.api.create_service(spec).await.unwrap_err().to_string();
+        assert!([key, value, expected].iter().all(|part| error.contains(part)), "{error}");
     }
-    fixture
-        .api
-        .create_service(labeled("other", "swarm.cronjob.enable", "x"))
-        .await
-        .unwrap();
+    fixture.api.create_service(labeled("other", "swarm.cronjob.enable", "x")).await.unwrap();
     assert!(level(&fixture) < RELEASE_LEVEL);
-    fixture
-        .api
-        .create_service(labeled("web", UPDATE_STEPS, "5%"))
-        .await
-        .unwrap();
+    fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
     assert_eq!(level(&fixture), RELEASE_LEVEL);
     update(&fixture, "web", new_image).await.unwrap();
     let with_version = |spec: &mut ServiceSpec| {
-        Arc::make_mut(&mut spec.task)
-            .container
-            .env
-            .push("V=3".into());
+        Arc::make_mut(&mut spec.task).container.env.push("V=3".into());
         publish(spec, PublishMode::Ingress);
     };
     let error = update(&fixture, "web", with_version).await.unwrap_err();
@@ -134,12 +103,7 @@ async fn refusals_name_the_label_and_keep_the_feature_level() {
 #[tokio::test]
 async fn stored_label_of_another_program_stays_without_an_effect() {
     let fixture = upgraded().await;
-    fixture
-        .put(Service::new(
-            ServiceId::from_number(7),
-            labeled("web", AUTOSCALE, "true"),
-        ))
-        .await;
+    fixture.put(Service::new(ServiceId::from_number(7), labeled("web", AUTOSCALE, "true"))).await;
     let service = update(&fixture, "web", new_image).await.unwrap().service;
     assert!(service.scaling.is_none() && level(&fixture) < RELEASE_LEVEL);
 }
@@ -147,11 +111,7 @@ async fn stored_label_of_another_program_stays_without_an_effect() {
 #[tokio::test]
 async fn trial_needs_all_nodes_upgraded() {
     let fixture = Fixture::new(1, 1).await;
-    fixture
-        .api
-        .create_service(labeled("web", UPDATE_STEPS, "5%"))
-        .await
-        .unwrap();
+    fixture.api.create_service(labeled("web", UPDATE_STEPS, "5%")).await.unwrap();
     let error = update(&fixture, "web", new_image).await.unwrap_err();
     assert!(error.to_string().contains("upgrade all nodes"), "{error}");
 }
@@ -159,16 +119,10 @@ async fn trial_needs_all_nodes_upgraded() {
 #[tokio::test]
 async fn stack_promotion_advances_the_waiting_trials_at_once() {
     let fixture = upgraded().await;
-    for (name, state) in [
-        ("a", TrialState::Waiting),
-        ("b", TrialState::Waiting),
-        ("c", TrialState::Paused),
-    ] {
-        fixture
-            .api
-            .create_service(labeled(name, UPDATE_STEPS, "5%,50%"))
-            .await
-            .unwrap();
+    for (name, state) in
+        [("a", TrialState::Waiting), ("b", TrialState::Waiting), ("c", TrialState::Paused)]
+    {
+        fixture.api.create_service(labeled(name, UPDATE_STEPS, "5%,50%")).await.unwrap();
         let mut service = Service::clone(&update(&fixture, name, new_image).await.unwrap().service);
         service.trial.as_mut().unwrap().state = state;
         fixture.act(Action::Update(service.into())).await;
@@ -176,10 +130,7 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
     let [a, b] = &fixture.api.promote_stack("shop", false).await.unwrap()[..] else {
         panic!("two services wait");
     };
-    assert_eq!(
-        (a.meta.version, a.trial_step()),
-        (b.meta.version, Some((2, 2)))
-    );
+    assert_eq!((a.meta.version, a.trial_step()), (b.meta.version, Some((2, 2))));
     fixture.api.promote_stack("shop", false).await.unwrap_err();
     let error = fixture.api.promote_service("a", false).await.unwrap_err();
     assert!(error.to_string().contains("do not run yet"), "{error}");
@@ -204,24 +155,14 @@ async fn update_that_was_read_before_a_scaling_keeps_its_number() {
         .unwrap()
         .service;
     assert_eq!(read.spec.mode.replicas(), Some(2));
-    fixture
-        .act(Action::Scale {
-            service: read.id,
-            replicas: 7,
-            scaling: Scaling::default(),
-        })
-        .await;
+    fixture.act(Action::Scale { service: read.id, replicas: 7, scaling: Scaling::default() }).await;
     fixture.act(Action::Update(read.clone().into())).await;
-    let changed = update(&fixture, "web", |spec| {
-        spec.mode = ServiceMode::Replicated { replicas: 3 }
-    })
-    .await
-    .unwrap();
+    let changed =
+        update(&fixture, "web", |spec| spec.mode = ServiceMode::Replicated { replicas: 3 })
+            .await
+            .unwrap();
     assert_eq!(
-        (
-            changed.service.spec.mode.replicas(),
-            changed.service.spec_version
-        ),
+        (changed.service.spec.mode.replicas(), changed.service.spec_version),
         (Some(7), read.spec_version)
     );
     assert!(changed.warnings[0].contains("scales automatically"));
@@ -232,29 +173,15 @@ async fn stop_first_service_only_moves_if_it_is_named() {
     let fixture = upgraded().await;
     let service = fixture.service("mail").await;
     for slot in [1, 2] {
-        fixture
-            .task(slot.into(), &service, slot, 1, TaskState::Running)
-            .await;
+        fixture.task(slot.into(), &service, slot, 1, TaskState::Running).await;
     }
     let all = fixture.api.rebalance(vec![], false).await.unwrap();
     assert!(all.moves.is_empty() && all.skipped["mail"].starts_with("stop-first"));
     for dry_run in [true, false] {
-        let plan = fixture
-            .api
-            .rebalance(vec!["mail".into()], dry_run)
-            .await
-            .unwrap();
+        let plan = fixture.api.rebalance(vec!["mail".into()], dry_run).await.unwrap();
         assert_eq!((plan.moves.len(), &*plan.moves[0].to), (1, "n2"));
-        let is_requested = fixture
-            .api
-            .get_service("mail")
-            .unwrap()
-            .service
-            .rebalancing
-            .is_requested;
-        assert_eq!(
-            [is_requested, level(&fixture) == RELEASE_LEVEL],
-            [!dry_run; 2]
-        );
+        let is_requested =
+            fixture.api.get_service("mail").unwrap().service.rebalancing.is_requested;
+        assert_eq!([is_requested, level(&fixture) == RELEASE_LEVEL], [!dry_run; 2]);
     }
 }

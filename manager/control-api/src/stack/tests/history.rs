@@ -14,10 +14,8 @@ fn service(fixture: &Fixture, name: &str) -> Service {
 async fn finish(fixture: &Fixture, state: UpdateState) {
     let before = fixture.store.state();
     for stored in before.services() {
-        let mut changed = Service::clone(stored).with_status(Some(UpdateStatus {
-            state,
-            ..UpdateStatus::default()
-        }));
+        let mut changed = Service::clone(stored)
+            .with_status(Some(UpdateStatus { state, ..UpdateStatus::default() }));
         if state != UpdateState::Paused {
             changed.rollout = Some(changed.rollout().succeeded());
         }

@@ -30,10 +30,6 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
     assert_eq!(services(), "shop2_web shop_own shop_web");
 
     deploy(&fixture, stack("shop", &["shop_new", "shop_web"])).await;
-    fixture
-        .api
-        .roll_back_stack("shop", None, false)
-        .await
-        .unwrap();
+    fixture.api.roll_back_stack("shop", None, false).await.unwrap();
     assert_eq!(services(), "shop2_web shop_own shop_web");
 }

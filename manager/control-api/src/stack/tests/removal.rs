@@ -10,10 +10,7 @@ use super::*;
 
 fn config(name: String, bytes: usize) -> StackContent {
     StackContent {
-        spec: SecretSpec {
-            name,
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { name, ..SecretSpec::default() },
         data: Some(SecretBytes::new(vec![7; bytes])),
     }
 }
@@ -32,10 +29,7 @@ fn numbered(numbers: Range<usize>) -> StackSpec {
     };
     StackSpec {
         name: "big".into(),
-        configs: numbers
-            .clone()
-            .map(|number| config(format!("big_c{number}"), 1))
-            .collect(),
+        configs: numbers.clone().map(|number| config(format!("big_c{number}"), 1)).collect(),
         services: numbers.map(service).collect(),
         ..StackSpec::default()
     }
@@ -55,9 +49,7 @@ impl Propose for Interrupting {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         assert!(write::fits(&actions));
         let take = |left: usize| left.checked_sub(1);
-        let left = self
-            .1
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
+        let left = self.1.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
         left.map_err(|_| ProposeError::NoLeader)?;
         self.0.propose(actions).await
     }
@@ -92,42 +84,26 @@ async fn large_stack_is_removed_also_after_an_interruption() {
 async fn repeated_prune_and_rollback_keep_their_target() {
     let fixture = Fixture::new(1, 0).await;
     deploy(&fixture, numbered(0..120)).await;
-    let prune = DeployStack {
-        spec: numbered(0..1),
-        prune: true,
-        ..DeployStack::default()
-    };
+    let prune = DeployStack { spec: numbered(0..1), prune: true, ..DeployStack::default() };
     let api = interrupted_after(&fixture, 2);
     api.deploy_stack(prune.clone()).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
     fixture.api.deploy_stack(prune).await.unwrap();
     assert_eq!(counts(&fixture), (1, 1));
-    fixture
-        .api
-        .roll_back_stack("big", None, false)
-        .await
-        .unwrap();
+    fixture.api.roll_back_stack("big", None, false).await.unwrap();
     assert_eq!(counts(&fixture), (120, 120));
 
     let api = interrupted_after(&fixture, 1);
     api.roll_back_stack("big", None, false).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
-    fixture
-        .api
-        .roll_back_stack("big", None, false)
-        .await
-        .unwrap();
+    fixture.api.roll_back_stack("big", None, false).await.unwrap();
     assert_eq!(counts(&fixture), (1, 1));
 }
 
 #[tokio::test]
 async fn large_prune_releases_ports_for_new_services() {
     let fixture = Fixture::new(1, 0).await;
-    let ingress = NetworkSpec {
-        name: "ingress".into(),
-        ingress: true,
-        ..NetworkSpec::default()
-    };
+    let ingress = NetworkSpec { name: "ingress".into(), ingress: true, ..NetworkSpec::default() };
     fixture.api.create_network(ingress).await.unwrap();
     for numbers in [0..110, 110..111] {
         let mut stack = numbered(numbers);
@@ -141,15 +117,10 @@ async fn large_prune_releases_ports_for_new_services() {
 async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() {
     let fixture = Fixture::new(1, 0).await;
     let mut stack = numbered(0..1);
-    stack
-        .configs
-        .extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
+    stack.configs.extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
     deploy(&fixture, stack).await;
     let pruned = try_deploy(&fixture, numbered(0..1), true).await.unwrap();
-    assert!(
-        pruned.warnings[0].contains("cannot be rolled back"),
-        "{pruned:?}"
-    );
+    assert!(pruned.warnings[0].contains("cannot be rolled back"), "{pruned:?}");
     assert_eq!(counts(&fixture), (1, 1));
 }
 
@@ -176,10 +147,7 @@ async fn prune_and_removal_keep_objects_of_others() {
     deploy(&fixture, user(&services)).await;
     let unpruned = try_deploy(&fixture, user(&services[1..]), false).await;
     assert_eq!(shown(unpruned.unwrap()), ["=shop_db"]);
-    assert_eq!(
-        deploy(&fixture, user(&services[1..])).await,
-        ["=shop_db", "-shop_web"]
-    );
+    assert_eq!(deploy(&fixture, user(&services[1..])).await, ["=shop_db", "-shop_web"]);
     let removed = fixture.api.remove_stack("shop", false).await.unwrap();
     assert_eq!(shown(removed), ["-shop_db"]);
     assert_eq!(members(), others);

@@ -12,18 +12,9 @@ async fn rollback_restores_changed_and_removed_objects() {
     let error = error.unwrap_err().to_string();
     assert_eq!(error, "nothing found in stack: shop");
     deploy(&fixture, shop(&fixture, "a", "1")).await;
-    let error = fixture
-        .api
-        .roll_back_stack("shop", None, false)
-        .await
-        .unwrap_err();
+    let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err();
     assert!(error.to_string().contains("stack rm"), "{error}");
-    let first = fixture
-        .store
-        .state()
-        .service_by_name("shop_db")
-        .cloned()
-        .unwrap();
+    let first = fixture.store.state().service_by_name("shop_db").cloned().unwrap();
 
     let mut second = shop(&fixture, "b", "1");
     second.services.remove(0);
@@ -32,32 +23,14 @@ async fn rollback_restores_changed_and_removed_objects() {
     second.services.push(spec("shop_new"));
     assert_eq!(
         deploy(&fixture, second).await,
-        [
-            "=shop_back",
-            "~shop_key",
-            "~shop_db",
-            "+shop_new",
-            "-shop_web",
-            "-shop_site"
-        ]
+        ["=shop_back", "~shop_key", "~shop_db", "+shop_new", "-shop_web", "-shop_site"]
     );
-    let restored = fixture
-        .api
-        .roll_back_stack("shop", None, false)
-        .await
-        .unwrap();
+    let restored = fixture.api.roll_back_stack("shop", None, false).await.unwrap();
     let mut restored = shown(restored);
     restored.sort_unstable();
     assert_eq!(
         restored,
-        [
-            "+shop_site",
-            "+shop_web",
-            "-shop_new",
-            "=shop_back",
-            "=shop_key",
-            "~shop_db"
-        ]
+        ["+shop_site", "+shop_web", "-shop_new", "=shop_back", "=shop_key", "~shop_db"]
     );
     let state = fixture.store.state();
     let db = state.service_by_name("shop_db").unwrap();
@@ -77,20 +50,13 @@ async fn another_attempt_keeps_the_way_back() {
     let good = db().spec;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
     let paused = Service {
-        update_status: Some(UpdateStatus {
-            state: UpdateState::Paused,
-            ..UpdateStatus::default()
-        }),
+        update_status: Some(UpdateStatus { state: UpdateState::Paused, ..UpdateStatus::default() }),
         ..db()
     };
     fixture.act(Action::Update(paused.into())).await;
     let again = deploy(&fixture, shop(&fixture, "bad", "1")).await;
     assert_eq!(again[4], "~shop_db");
-    fixture
-        .api
-        .roll_back_stack("shop", None, false)
-        .await
-        .unwrap();
+    fixture.api.roll_back_stack("shop", None, false).await.unwrap();
     assert_eq!(db().spec, good);
 }
 
@@ -135,10 +101,7 @@ async fn rollback_restores_registry_credentials() {
     let fixture = Fixture::new(1, 0).await;
     let deploy = async |services: &[(&str, &str)], password: &str| {
         let plain = Plain::new(password.as_bytes().to_vec());
-        let sealed = fixture
-            .api
-            .seal_key()
-            .seal(crate::CREDENTIALS_CONTEXT.as_bytes(), plain);
+        let sealed = fixture.api.seal_key().seal(crate::CREDENTIALS_CONTEXT.as_bytes(), plain);
         let sealed = sealed.unwrap();
         let mut request = DeployStack {
             prune: true,
@@ -151,37 +114,18 @@ async fn rollback_restores_registry_credentials() {
             let mut service = spec(name);
             container(&mut service).image = format!("{registry}/web:{password}").as_str().into();
             request.spec.services.push(service);
-            request
-                .credentials
-                .insert((*registry).to_owned(), sealed.clone());
+            request.credentials.insert((*registry).to_owned(), sealed.clone());
         }
         fixture.api.deploy_stack(request).await.unwrap();
     };
-    deploy(
-        &[
-            ("pruned", "a.test"),
-            ("moved", "a.test"),
-            ("renewed", "a.test"),
-        ],
-        "old",
-    )
-    .await;
+    deploy(&[("pruned", "a.test"), ("moved", "a.test"), ("renewed", "a.test")], "old").await;
     deploy(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
-    fixture
-        .api
-        .roll_back_stack("shop", None, false)
-        .await
-        .unwrap();
-    let (state, key) = (
-        fixture.store.state(),
-        fixture.api.store_key().await.unwrap(),
-    );
+    fixture.api.roll_back_stack("shop", None, false).await.unwrap();
+    let (state, key) = (fixture.store.state(), fixture.api.store_key().await.unwrap());
     for (name, password) in [("pruned", "old"), ("moved", "old"), ("renewed", "new")] {
         let service = state.service_by_name(name).unwrap();
-        let opened = key.open(
-            &Service::registry_context(service.id),
-            service.registry_auth.bytes(),
-        );
+        let opened =
+            key.open(&Service::registry_context(service.id), service.registry_auth.bytes());
         assert_eq!(**opened.unwrap(), *password.as_bytes(), "{name}");
     }
 }

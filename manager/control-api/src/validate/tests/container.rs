@@ -5,10 +5,7 @@ use super::*;
 #[test]
 fn container_texts() {
     for (change, expected) in [
-        (
-            container(|c| c.env = vec!["A=".into(), "A=b=c".into(), "B".into()]),
-            "ok",
-        ),
+        (container(|c| c.env = vec!["A=".into(), "A=b=c".into(), "B".into()]), "ok"),
         (
             container(|c| c.env = vec!["A=1".into(), "=x".into()]),
             "ContainerSpec.Env[1]: \"=x\" is not a valid environment variable: it must be NAME=value, \
@@ -28,10 +25,7 @@ fn container_texts() {
             "ContainerSpec.CapabilityAdd[1]: \"CAP_NOPE\" is not a valid capability: use a name such as \
              CAP_NET_ADMIN, or ALL",
         ),
-        (
-            container(|c| c.capability_drop = ["all".into()].into()),
-            "ok",
-        ),
+        (container(|c| c.capability_drop = ["all".into()].into()), "ok"),
         (
             container(|c| c.groups = vec!["a b".into()]),
             "ContainerSpec.Groups[0]: \"a b\" is not a valid group name or GID",
@@ -54,14 +48,8 @@ fn placeholders_must_be_known() {
         })
     };
     for (change, expected) in [
-        (
-            spec(|it| it.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()),
-            "ok",
-        ),
-        (
-            spec(|it| it.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]),
-            "ok",
-        ),
+        (spec(|it| it.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()), "ok"),
+        (spec(|it| it.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]), "ok"),
         (
             spec(|it| it.container.hostname = "{{.Task.Nme}}".into()),
             "ContainerSpec.Hostname: expanding hostname failed: unknown placeholder {{.Task.Nme}}",
@@ -106,10 +94,8 @@ fn placeholders_must_be_known() {
 
 #[test]
 fn dns_and_hosts() {
-    let alias = |name: &str| HostAlias {
-        address: "10.0.0.5".parse().unwrap(),
-        name: name.to_owned(),
-    };
+    let alias =
+        |name: &str| HostAlias { address: "10.0.0.5".parse().unwrap(), name: name.to_owned() };
     let server = |text: &str| text.parse::<std::net::IpAddr>().unwrap();
     let servers = |texts: &[&str]| {
         let servers: Vec<_> = texts.iter().map(|text| server(text)).collect();
@@ -119,10 +105,7 @@ fn dns_and_hosts() {
     let many = servers(&["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"]);
     assert!(many.contains("4 servers exceed the limit of 3"), "{many}");
     let any = servers(&["0.0.0.0"]);
-    assert!(
-        any.contains("Nameservers[0]: 0.0.0.0 is not a valid DNS server"),
-        "{any}"
-    );
+    assert!(any.contains("Nameservers[0]: 0.0.0.0 is not a valid DNS server"), "{any}");
     let search = |text: &str| container(|c| c.dns.search = vec![text.to_owned()]);
     assert_eq!((&*search("."), &*search("corp.example.")), ("ok", "ok"));
     for text in ["", "a b", "a..b", "x\nnameserver 1.2.3.4"] {
@@ -148,25 +131,13 @@ fn dns_and_hosts() {
 fn swap_processors_and_block_io() {
     type Change = fn(&mut ResourceRequirements);
     let cases: [(Change, &str); 10] = [
-        (
-            |r| r.swap_bytes = Some(5),
-            "a swap limit requires a memory limit",
-        ),
+        (|r| r.swap_bytes = Some(5), "a swap limit requires a memory limit"),
         (|r| r.swap_bytes = Some(-2), "use -1 for unlimited"),
-        (
-            |r| r.memory_swappiness = Some(101),
-            "is not between 0 and 100",
-        ),
+        (|r| r.memory_swappiness = Some(101), "is not between 0 and 100"),
         (|r| r.cpu.shares = 1, "1 is not between 2 and 262144"),
         (|r| r.cpu.cpuset_cpus = "0-2,4".to_owned(), "ok"),
-        (
-            |r| r.cpu.cpuset_cpus = "2-0".to_owned(),
-            "use a list such as 0-2,4",
-        ),
-        (
-            |r| r.cpu.cpuset_mems = "a".to_owned(),
-            "Resources.CPU.CpusetMems",
-        ),
+        (|r| r.cpu.cpuset_cpus = "2-0".to_owned(), "use a list such as 0-2,4"),
+        (|r| r.cpu.cpuset_mems = "a".to_owned(), "Resources.CPU.CpusetMems"),
         (|r| r.block_io.weight = 5, "5 is not between 10 and 1000"),
         (
             |r| r.block_io.limits = vec![BlockIoLimit::default()],

@@ -14,12 +14,7 @@ fn resources_and_ratios() {
         "Resources.Limits.NanoCPUs: invalid cpu value 0.0001: must be at least 0.001"
     );
     let memory = |bytes| {
-        outcome(|spec| {
-            Arc::make_mut(&mut spec.task)
-                .resources
-                .reservations
-                .memory_bytes = bytes
-        })
+        outcome(|spec| Arc::make_mut(&mut spec.task).resources.reservations.memory_bytes = bytes)
     };
     assert_eq!(memory(4 << 20), "ok");
     assert_eq!(
@@ -35,13 +30,7 @@ fn resources_and_ratios() {
         "Resources.Limits.MemoryBytes: invalid memory value 5242880: must be at least 6MiB \
          (6291456 bytes)"
     );
-    for (ratio, ok) in [
-        (0.0, true),
-        (1.0, true),
-        (-0.1, false),
-        (1.1, false),
-        (f32::NAN, false),
-    ] {
+    for (ratio, ok) in [(0.0, true), (1.0, true), (-0.1, false), (1.1, false), (f32::NAN, false)] {
         let outcome = outcome(|spec| spec.rollback_config.max_failure_ratio = ratio);
         assert_eq!(outcome == "ok", ok, "{outcome}");
         assert!(
@@ -90,30 +79,12 @@ fn runtime_options() {
         ("nvidia.com/gpu=all", "", "", "ok"),
         ("/dev/sda", "xvda", "", "must be an absolute path"),
         ("/dev/sda", "", "rr", "use a combination of r, w and m"),
-        (
-            "gpu=1",
-            "",
-            "",
-            "use an absolute path, or the name of a CDI device",
-        ),
-        (
-            "nvidia.com/gpu=",
-            "",
-            "",
-            "use an absolute path, or the name of a CDI device",
-        ),
-        (
-            "nvidia.com/gpu=0",
-            "/dev/x",
-            "",
-            "has no path and permissions",
-        ),
+        ("gpu=1", "", "", "use an absolute path, or the name of a CDI device"),
+        ("nvidia.com/gpu=", "", "", "use an absolute path, or the name of a CDI device"),
+        ("nvidia.com/gpu=0", "/dev/x", "", "has no path and permissions"),
     ] {
         let outcome = device(host, inside, access);
-        assert!(
-            outcome.contains(expected),
-            "{host} {inside} {access}: {outcome}"
-        );
+        assert!(outcome.contains(expected), "{host} {inside} {access}: {outcome}");
     }
     let rule = |rule: &str| container(|c| c.device_cgroup_rules = vec![rule.into()]);
     assert_eq!(rule("c 42:* rmw"), "ok");
@@ -135,12 +106,8 @@ fn selinux_labels() {
     let selinux = |disable, kind: &str, level: &str| {
         let (kind, level) = (kind.to_owned(), level.to_owned());
         container(|c| {
-            c.privileges.selinux = SelinuxContext {
-                disable,
-                kind,
-                level,
-                ..SelinuxContext::default()
-            }
+            c.privileges.selinux =
+                SelinuxContext { disable, kind, level, ..SelinuxContext::default() }
         })
     };
     assert_eq!(selinux(false, "container_t", "s0:c1,c2"), "ok");

@@ -14,10 +14,7 @@ fn ulimits() {
             c.ulimits = limits.iter().map(ulimit).collect();
         })
     };
-    assert_eq!(
-        limits(&[("nofile", 1, 2), ("nproc", -1, -1), ("core", 5, -1)]),
-        "ok"
-    );
+    assert_eq!(limits(&[("nofile", 1, 2), ("nproc", -1, -1), ("core", 5, -1)]), "ok");
     assert!(
         limits(&[("files", 1, 2)])
             .contains("\"files\" is not a valid ulimit: valid values are core, cpu")
@@ -33,11 +30,8 @@ fn mounts() {
         target: target.into(),
         ..Mount::default()
     };
-    let tmpfs = |target: &str| Mount {
-        kind: MountKind::Tmpfs,
-        target: target.into(),
-        ..Mount::default()
-    };
+    let tmpfs =
+        |target: &str| Mount { kind: MountKind::Tmpfs, target: target.into(), ..Mount::default() };
     for (given, expected) in [
         (vec![bind("/a", "/b"), tmpfs("/c")], "ok"),
         (
@@ -45,46 +39,28 @@ fn mounts() {
             "ContainerSpec.Mounts[1].Target: duplicate mount point \"/b\": each target can have \
              one mount",
         ),
-        (
-            vec![tmpfs("b")],
-            "ContainerSpec.Mounts[0].Target: \"b\" must be an absolute path",
-        ),
-        (
-            vec![bind("a", "/b")],
-            "ContainerSpec.Mounts[0].Source: \"a\" must be an absolute path",
-        ),
+        (vec![tmpfs("b")], "ContainerSpec.Mounts[0].Target: \"b\" must be an absolute path"),
+        (vec![bind("a", "/b")], "ContainerSpec.Mounts[0].Source: \"a\" must be an absolute path"),
         (
             vec![bind("", "/b")],
             "ContainerSpec.Mounts[0].Source: a bind mount requires a source path on the node",
         ),
         (
-            vec![Mount {
-                source: "x".into(),
-                ..tmpfs("/b")
-            }],
+            vec![Mount { source: "x".into(), ..tmpfs("/b") }],
             "ContainerSpec.Mounts[0].Source: \"x\" must be empty: a tmpfs has no source",
         ),
         (
-            vec![Mount {
-                tmpfs_mode: 0o10000,
-                ..tmpfs("/b")
-            }],
+            vec![Mount { tmpfs_mode: 0o10000, ..tmpfs("/b") }],
             "ContainerSpec.Mounts[0].TmpfsOptions.Mode: 0o10000 is not a valid file mode: the \
              maximum is 0o7777",
         ),
         (
-            vec![Mount {
-                tmpfs_options: vec!["uid=5".to_owned()],
-                ..tmpfs("/b")
-            }],
+            vec![Mount { tmpfs_options: vec!["uid=5".to_owned()], ..tmpfs("/b") }],
             "ContainerSpec.Mounts[0].TmpfsOptions.Options: \"uid=5\" is not supported for services: \
              use exec or noexec",
         ),
         (
-            vec![Mount {
-                tmpfs_size_bytes: 1,
-                ..bind("/a", "/b")
-            }],
+            vec![Mount { tmpfs_size_bytes: 1, ..bind("/a", "/b") }],
             "ContainerSpec.Mounts[0].TmpfsOptions: is not valid for a mount of type bind",
         ),
     ] {
@@ -108,13 +84,7 @@ fn networks() {
     assert_eq!(on(&["host"]), "ok");
     assert_eq!(on(&["none"]), "ok");
     assert_eq!(on(&["web", "db"]), "ok", "existence is checked later");
-    assert_eq!(
-        on(&["web", "web"]),
-        "Networks[1].Target: network web is listed twice"
-    );
-    assert_eq!(
-        on(&[""]),
-        "Networks[0].Target: a network name or ID is required"
-    );
+    assert_eq!(on(&["web", "web"]), "Networks[1].Target: network web is listed twice");
+    assert_eq!(on(&[""]), "Networks[0].Target: a network name or ID is required");
     assert!(on(&["host", "none"]).contains("cannot use another network"));
 }

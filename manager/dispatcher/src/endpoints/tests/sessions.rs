@@ -70,9 +70,7 @@ fn unchanged_records_are_not_sent_again() {
         nodes: session.sent.nodes.keys().copied().collect(),
     };
     let on = session.on.clone();
-    let again = session
-        .sent
-        .incremental(&world.state, node, on, everything, &mut world.shared);
+    let again = session.sent.incremental(&world.state, node, on, everything, &mut world.shared);
     assert_eq!(again, []);
 }
 
@@ -86,9 +84,7 @@ fn audit_finds_and_sends_missed_records() {
         Action::Create(task(1, &web, node).into()),
     ]);
     world.update(node);
-    world.commit(vec![Action::Create(
-        task(2, &web, NodeId::from_number(2)).into(),
-    )]);
+    world.commit(vec![Action::Create(task(2, &web, NodeId::from_number(2)).into())]);
     let state = world.state.clone();
     let session = world.sessions.get_mut(&node).unwrap();
     // Simulates a missing dirty mark.
@@ -104,9 +100,7 @@ fn audit_finds_and_sends_missed_records() {
     let (mut dirty, on) = (DirtyEndpoints::default(), session.on.clone());
     missed.mark(&mut dirty);
     let before = session.sent.sum();
-    let changes = session
-        .sent
-        .incremental(&state, node, on, dirty, &mut world.shared);
+    let changes = session.sent.incremental(&state, node, on, dirty, &mut world.shared);
     assert_eq!(changes.len(), texts.len());
     assert!(Stale::find(&session.sent, &state, node).is_empty());
     assert_ne!(session.sent.sum(), before);

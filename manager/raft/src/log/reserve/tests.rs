@@ -32,10 +32,7 @@ fn small_disk(test: &str) -> Option<PathBuf> {
         Ok(output) if !matches!(output.status.code(), Some(1 | 77)) => {
             let text = [output.stdout, output.stderr].concat();
             let text = String::from_utf8_lossy(&text);
-            assert!(
-                output.status.success() && text.contains("1 passed"),
-                "{text}"
-            );
+            assert!(output.status.success() && text.contains("1 passed"), "{text}");
         }
         Ok(_) | Err(_) => println!("skipped: a file system cannot be mounted here"),
     }
@@ -98,7 +95,5 @@ async fn snapshot_waits_for_room() {
     std::fs::remove_file(disk.join("filler-0")).unwrap();
     tokio::time::timeout(minute, &mut room).await.unwrap();
     fill(&disk);
-    snapshots
-        .write(pb::SnapshotHeader::default(), state)
-        .unwrap();
+    snapshots.write(pb::SnapshotHeader::default(), state).unwrap();
 }

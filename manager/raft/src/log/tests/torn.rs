@@ -20,13 +20,7 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
     append(vec![entry(0, vec![])]).await;
     let synced = end(&file("db"));
     wal.set_committed(log_id(sizes.len() as u64));
-    append(
-        (1..)
-            .zip(sizes)
-            .map(|(index, size)| entry(index, vec![1; *size]))
-            .collect(),
-    )
-    .await;
+    append((1..).zip(sizes).map(|(index, size)| entry(index, vec![1; *size])).collect()).await;
     let (written, mut lengths) = (file("db"), vec![]);
     for lost in (synced..end(&written) + STEP).step_by(STEP) {
         let mut torn = written.clone();

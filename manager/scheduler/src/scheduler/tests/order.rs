@@ -44,13 +44,11 @@ fn kept_orders_select_the_best_of_all_nodes() {
     for round in 0..300_u128 {
         let (number, zone) = (1 + roll(9) as u128, ["a", "b", "c"][roll(3)]);
         match (bench.state.node(NodeId::from_number(number)), roll(4)) {
-            (None, _) => bench.apply(vec![Action::Create(
-                labeled(number, &[("zone", zone)]).into(),
-            )]),
+            (None, _) => {
+                bench.apply(vec![Action::Create(labeled(number, &[("zone", zone)]).into())])
+            }
             (_, 0) => bench.node_is(number, |it| it.spec.availability = Availability::Pause),
-            (_, _) => bench.node_is(number, |it| {
-                it.spec = labeled(number, &[("zone", zone)]).spec
-            }),
+            (_, _) => bench.node_is(number, |it| it.spec = labeled(number, &[("zone", zone)]).spec),
         }
         let service = roll(specs.len());
         let new =
@@ -68,10 +66,8 @@ fn kept_orders_select_the_best_of_all_nodes() {
             bench.apply(vec![action]);
         }
         let ended = bench.state.tasks().filter(|_| roll(20) == 0);
-        let ended = ended.map(|task| Action::Remove {
-            id: store::ObjectId::Task(task.id),
-            version: None,
-        });
+        let ended =
+            ended.map(|task| Action::Remove { id: store::ObjectId::Task(task.id), version: None });
         bench.apply(ended.collect());
     }
     assert!(assigned > 300, "{assigned}");

@@ -67,21 +67,13 @@ impl Bench {
     }
 
     fn create(&mut self, tasks: Vec<Task>) {
-        self.apply(
-            { tasks.into_iter() }
-                .map(|task| Action::Create(task.into()))
-                .collect(),
-        );
+        self.apply({ tasks.into_iter() }.map(|task| Action::Create(task.into())).collect());
     }
 
     /// Plans, and returns the number of the task's node.
     fn node_of(&mut self, number: u128) -> Option<u128> {
         self.step();
-        let node = self
-            .state
-            .task(TaskId::from_number(number))
-            .unwrap()
-            .node_id;
+        let node = self.state.task(TaskId::from_number(number)).unwrap().node_id;
         (1..10).find(|number| node == Some(NodeId::from_number(*number)))
     }
 }
@@ -119,20 +111,14 @@ fn replacement_returns_before_the_volume_is_reported() {
     let spec = with_volume("db", "");
     let mut bench = Bench::new(3);
     bench.node_is(3, |node| node.status.state = NodeState::Down);
-    let next = Task {
-        slot: 1,
-        ..task(2, 1, &spec)
-    };
+    let next = Task { slot: 1, ..task(2, 1, &spec) };
     bench.create(vec![ended(1, 1, &spec, 3), next]);
     assert_eq!(bench.node_of(2), None);
     bench.apply(vec![Action::Remove {
         id: store::ObjectId::Node(NodeId::from_number(3)),
         version: None,
     }]);
-    assert!(
-        bench.node_of(2).is_some(),
-        "no volume of the removed node is awaited"
-    );
+    assert!(bench.node_of(2).is_some(), "no volume of the removed node is awaited");
 }
 
 #[test]
@@ -146,10 +132,7 @@ fn replicas_have_their_own_volumes() {
     // Each slot returns to its own data, even if other nodes have a volume with the same name.
     let mut bench = Bench::new(4);
     (1..=3).for_each(|node| bench.has_volumes(node, &[("cache", false)]));
-    let next = |number, slot| Task {
-        slot,
-        ..task(number, 1, &spec)
-    };
+    let next = |number, slot| Task { slot, ..task(number, 1, &spec) };
     bench.create(vec![
         ended(1, 1, &spec, 3),
         ended(2, 2, &spec, 1),
@@ -232,10 +215,7 @@ fn restored_task_waits_for_an_import_unless_one_copy_is_left() {
         edit(&mut bench);
         assert_eq!(bench.node_of(1), None, "{expected}");
         let reason = bench.status(1).1;
-        assert!(
-            reason.contains(expected) && reason.contains("--replace db FILE"),
-            "{reason}"
-        );
+        assert!(reason.contains(expected) && reason.contains("--replace db FILE"), "{reason}");
         bench.has_import(4, 2001);
         assert_eq!(bench.node_of(1), Some(4), "{expected}");
     }
@@ -252,10 +232,8 @@ fn restored_task_returns_unless_its_volume_has_left() {
 #[test]
 fn new_service_does_not_guess_between_a_volume_and_its_import() {
     type Edit = fn(&mut Bench);
-    let ways_out: [(Edit, u128); 2] = [
-        (|bench| bench.has_volumes(1, &[]), 3),
-        (|bench| bench.has_import(1, 1001), 1),
-    ];
+    let ways_out: [(Edit, u128); 2] =
+        [(|bench| bench.has_volumes(1, &[]), 3), (|bench| bench.has_import(1, 1001), 1)];
     for (decide, expected) in ways_out {
         let mut bench = Bench::new(3);
         bench.has_import(1, 999);
@@ -317,20 +295,14 @@ fn task_never_starts_on_a_node_that_has_lost_its_volume() {
     let spec = with_volume("db", "");
     let successor = task(1, 1, &spec);
     let of_other_service = task(1, 2, &spec);
-    let of_global_service = Task {
-        node_id: Some(NodeId::from_number(2)),
-        slot: 0,
-        ..task(1, 2, &spec)
-    };
+    let of_global_service =
+        Task { node_id: Some(NodeId::from_number(2)), slot: 0, ..task(1, 2, &spec) };
     for waiting in [successor, of_other_service, of_global_service] {
         let mut bench = Bench::without_disk(&[]);
         bench.create(vec![waiting]);
         bench.step();
         let (state, reason) = bench.status(1);
-        assert!(
-            state < TaskState::Assigned && reason.contains("node abandon"),
-            "{state} {reason}"
-        );
+        assert!(state < TaskState::Assigned && reason.contains("node abandon"), "{state} {reason}");
     }
 }
 
@@ -370,11 +342,7 @@ fn only_the_old_volume_or_an_import_ends_the_wait() {
             node.description = Some(new);
         }
         // A service that is deployed later must not start empty either.
-        let expected = if is_missing {
-            &["db", "unused"][..]
-        } else {
-            &["unused"]
-        };
+        let expected = if is_missing { &["db", "unused"][..] } else { &["unused"] };
         assert_eq!(node.missing_volumes(), expected, "{occasions:?}");
     }
 }

@@ -37,13 +37,7 @@ impl Model {
     fn new(seed: u64) -> Self {
         let mut machines: BTreeMap<u64, Machine> =
             (1..=MACHINES).map(|it| (it, Machine::default())).collect();
-        machines.insert(
-            1,
-            Machine {
-                member: Some(1),
-                is_off: false,
-            },
-        );
+        machines.insert(1, Machine { member: Some(1), is_off: false });
         Self {
             random: seed,
             machines,
@@ -80,9 +74,7 @@ impl Model {
 
     fn has_quorum(&self, without: Option<u64>) -> bool {
         let voters = self.group.members.iter().filter(|it| it.voter);
-        let reachable = voters
-            .clone()
-            .filter(|it| it.reachable && Some(it.id) != without);
+        let reachable = voters.clone().filter(|it| it.reachable && Some(it.id) != without);
         reachable.count() > voters.count() / 2
     }
 
@@ -100,13 +92,7 @@ impl Model {
                 if has_lost_disk {
                     self.lost.extend(machine.member);
                 }
-                self.machines.insert(
-                    number,
-                    Machine {
-                        member,
-                        is_off: true,
-                    },
-                );
+                self.machines.insert(number, Machine { member, is_off: true });
             }
             7 => self.machines.entry(number).or_default().is_off = false,
             8 => self.elect(),
@@ -121,27 +107,19 @@ impl Model {
 
     /// Joins or promotes a node.
     fn promote(&mut self, number: u64) {
-        let joined = self
-            .nodes
-            .entry(number)
-            .or_insert_with(|| node(number, "mm-"));
+        let joined = self.nodes.entry(number).or_insert_with(|| node(number, "mm-"));
         joined.spec.role = NodeRole::Manager;
     }
 
     /// Demotes a node, unless the control API rejects it.
     fn demote(&mut self, number: u64) {
-        let managers = || {
-            self.nodes
-                .iter()
-                .filter(|(_, it)| it.spec.role == NodeRole::Manager)
-        };
+        let managers = || self.nodes.iter().filter(|(_, it)| it.spec.role == NodeRole::Manager);
         let member = |node: &Node| node.manager_status.as_ref().map(|it| it.raft_id);
         let voters = self.group.members.iter().filter(|it| it.voter);
         let voters: BTreeMap<u64, bool> = voters.map(|it| (it.id, it.reachable)).collect();
         let others = managers().filter(|(it, _)| **it != number);
-        let others: Vec<bool> = others
-            .filter_map(|(_, it)| voters.get(&member(it)?).copied())
-            .collect();
+        let others: Vec<bool> =
+            others.filter_map(|(_, it)| voters.get(&member(it)?).copied()).collect();
         let Some(node) = self.nodes.get(&number) else {
             return;
         };
@@ -167,11 +145,7 @@ impl Model {
 
     /// Another voter becomes the leader, perhaps while the voters change.
     fn elect(&mut self) {
-        let voters = self
-            .group
-            .members
-            .iter()
-            .filter(|it| it.voter && it.reachable);
+        let voters = self.group.members.iter().filter(|it| it.voter && it.reachable);
         let voters: Vec<u64> = voters.map(|it| it.id).collect();
         let index = self.below(voters.len() as u64);
         self.group.member_id = voters[usize::try_from(index).unwrap()];
@@ -204,10 +178,9 @@ impl Model {
                 machine.member = Some(self.last_member);
             }
             NodeRole::Manager => {
-                node.manager_status = machine.member.map(|raft_id| ManagerStatus {
-                    raft_id,
-                    addr: format!("a{raft_id}"),
-                });
+                node.manager_status = machine
+                    .member
+                    .map(|raft_id| ManagerStatus { raft_id, addr: format!("a{raft_id}") });
             }
         }
     }
@@ -215,13 +188,7 @@ impl Model {
     fn plan(&mut self) -> Vec<Step> {
         let (removed, nodes) = (&self.removed, self.nodes.values());
         let is_removed = |id| removed.contains(&id);
-        plan(
-            &self.group,
-            is_removed,
-            nodes,
-            &mut self.undeclared,
-            self.now,
-        )
+        plan(&self.group, is_removed, nodes, &mut self.undeclared, self.now)
     }
 
     /// The leader executes the first step that succeeds.
@@ -250,12 +217,7 @@ impl Model {
                     self.group.members.retain(|it| it.id != id);
                     let voter = self.below(2) == 0;
                     self.group.is_changing = voter && self.below(4) == 0;
-                    self.group.members.push(Member {
-                        id,
-                        addr,
-                        voter,
-                        reachable: true,
-                    });
+                    self.group.members.push(Member { id, addr, voter, reachable: true });
                 }
             }
             return;
@@ -263,10 +225,7 @@ impl Model {
     }
 
     fn declared(&self) -> BTreeSet<u64> {
-        let members = self
-            .nodes
-            .values()
-            .filter_map(|it| it.manager_status.as_ref());
+        let members = self.nodes.values().filter_map(|it| it.manager_status.as_ref());
         members.map(|it| it.raft_id).collect()
     }
 
@@ -278,10 +237,7 @@ impl Model {
     fn check(&self) {
         assert!(self.has_quorum(None), "the group has lost its quorum");
         let undeclared = &self.voters() - &self.declared();
-        assert!(
-            undeclared.is_subset(&self.lost),
-            "{undeclared:?} belong to no node"
-        );
+        assert!(undeclared.is_subset(&self.lost), "{undeclared:?} belong to no node");
     }
 
     /// Without further failures, the group consists of the declared managers.
@@ -297,10 +253,7 @@ impl Model {
             self.now += Duration::from_secs(1);
         }
         assert_eq!(self.plan(), []);
-        let managers = self
-            .nodes
-            .iter()
-            .filter(|(_, it)| it.spec.role == NodeRole::Manager);
+        let managers = self.nodes.iter().filter(|(_, it)| it.spec.role == NodeRole::Manager);
         let managers = managers.filter_map(|(number, _)| self.machines[number].member);
         assert_eq!(self.voters(), managers.collect());
         assert_eq!(self.voters(), self.declared());

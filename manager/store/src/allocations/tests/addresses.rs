@@ -6,22 +6,10 @@ use super::*;
 fn address_is_released_when_its_task_ends() {
     let mut world = World::new();
     let net = NetworkId::from_number(1);
-    let holder = |world: &World| {
-        world
-            .0
-            .allocations()
-            .holder(net, "10.0.0.2".parse().unwrap())
-    };
-    world.make(vec![
-        network(1, "web", "10.0.0.0/29").into(),
-        task(1).into(),
-        task(2).into(),
-    ]);
+    let holder = |world: &World| world.0.allocations().holder(net, "10.0.0.2".parse().unwrap());
+    world.make(vec![network(1, "web", "10.0.0.0/29").into(), task(1).into(), task(2).into()]);
     world.apply(vec![allocate(1, 1, "10.0.0.2/29")]).unwrap();
-    assert_eq!(
-        holder(&world),
-        Some(AddressOwner::Task(TaskId::from_number(1)))
-    );
+    assert_eq!(holder(&world), Some(AddressOwner::Task(TaskId::from_number(1))));
     // The transaction was planned before the first one was applied. It is ignored, and the task
     // waits for the next plan.
     world.apply(vec![allocate(2, 1, "10.0.0.2/29")]).unwrap();
@@ -36,17 +24,10 @@ fn address_is_released_when_its_task_ends() {
     world.apply(vec![ended(1)]).unwrap();
     assert_eq!(holder(&world), None, "released when the task has ended");
     world.apply(vec![allocate(2, 1, "10.0.0.2/29")]).unwrap();
-    let remove = |id| Action::Remove {
-        id: ObjectId::Task(TaskId::from_number(id)),
-        version: None,
-    };
+    let remove = |id| Action::Remove { id: ObjectId::Task(TaskId::from_number(id)), version: None };
     world.apply(vec![remove(1)]).unwrap();
     let second = Some(AddressOwner::Task(TaskId::from_number(2)));
-    assert_eq!(
-        holder(&world),
-        second,
-        "removing the ended task does not release it"
-    );
+    assert_eq!(holder(&world), second, "removing the ended task does not release it");
     world.apply(vec![remove(2)]).unwrap();
     assert_eq!(world.0.allocations().addresses(net).count(), 0);
 }
@@ -57,10 +38,7 @@ fn allocation_continues_after_last_address_on_new_leader() {
     let net = Arc::new(network(1, "web", "10.0.0.0/29"));
     world.make(vec![net.clone().into(), task(1).into()]);
     world.apply(vec![allocate(1, 1, "10.0.0.4/29")]).unwrap();
-    let remove = Action::Remove {
-        id: ObjectId::Task(TaskId::from_number(1)),
-        version: None,
-    };
+    let remove = Action::Remove { id: ObjectId::Task(TaskId::from_number(1)), version: None };
     world.apply(vec![remove]).unwrap();
     let restored = codec::decode_snapshot(&codec::encode_snapshot(&world.0)).unwrap();
     assert_eq!(restored.allocations(), world.0.allocations());
@@ -73,18 +51,12 @@ fn allocation_continues_after_last_address_on_new_leader() {
     ) {
         given.push(address.to_string());
     }
-    assert_eq!(
-        given,
-        ["10.0.0.5", "10.0.0.6", "10.0.0.2", "10.0.0.3", "10.0.0.4"]
-    );
+    assert_eq!(given, ["10.0.0.5", "10.0.0.6", "10.0.0.2", "10.0.0.3", "10.0.0.4"]);
     assert_eq!(allocations.free(&net, &net.subnets[0]), 0);
     allocations.release(net.id, "10.0.0.3".parse().unwrap());
     assert_eq!(allocations.free(&net, &net.subnets[0]), 1);
 
-    let remove = Action::Remove {
-        id: ObjectId::Network(net.id),
-        version: None,
-    };
+    let remove = Action::Remove { id: ObjectId::Network(net.id), version: None };
     world.apply(vec![remove]).unwrap();
     assert_eq!(world.0.allocations(), &Allocations::default());
 }

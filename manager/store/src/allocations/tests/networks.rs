@@ -23,20 +23,14 @@ fn overlapping_networks_are_rejected() {
     }
     let mut macvlan = with_pool(3, "lan", "10.0.0.0/24");
     macvlan.spec.driver = NetworkDriver::Macvlan;
-    world.make(vec![
-        macvlan.into(),
-        with_pool(4, "db", "10.0.1.0/24").into(),
-    ]);
+    world.make(vec![macvlan.into(), with_pool(4, "db", "10.0.1.0/24").into()]);
     let mut ingress = network(5, "ingress", "10.0.2.0/24");
     ingress.spec.ingress = true;
     world.make(vec![ingress.clone().into()]);
     (ingress.id, ingress.spec.name) = (NetworkId::from_number(6), "other".into());
     ingress.subnets.clear();
     let error = world.refusal(Action::Create(ingress.into()));
-    assert!(
-        error.contains("ingress network ingress already exists"),
-        "{error}"
-    );
+    assert!(error.contains("ingress network ingress already exists"), "{error}");
 }
 
 #[test]
@@ -53,25 +47,18 @@ fn network_in_use_cannot_be_removed() {
         task(1).into(),
     ]);
     world.apply(vec![allocate(1, 2, "10.0.1.2/24")]).unwrap();
-    let remove = |id| Action::Remove {
-        id: ObjectId::Network(NetworkId::from_number(id)),
-        version: None,
-    };
-    for (id, user) in [
-        (1, "in use by service s1"),
-        (2, "in use by task s1.1"),
-        (9, "in use by service s2"),
-    ] {
+    let remove =
+        |id| Action::Remove { id: ObjectId::Network(NetworkId::from_number(id)), version: None };
+    for (id, user) in
+        [(1, "in use by service s1"), (2, "in use by task s1.1"), (9, "in use by service s2")]
+    {
         let error = world.refusal(remove(id));
         assert!(error.contains(user), "{error}");
     }
     let unknown = world.refusal(Action::Create(service(3, &[7], vec![]).into()));
     assert!(unknown.starts_with("network "), "{unknown}");
     let gone = [ServiceId::from_number(1), ServiceId::from_number(2)];
-    let gone = gone.map(|id| Action::Remove {
-        id: ObjectId::Service(id),
-        version: None,
-    });
+    let gone = gone.map(|id| Action::Remove { id: ObjectId::Service(id), version: None });
     world.apply(gone.to_vec()).unwrap();
     world.apply(vec![remove(1), remove(9)]).unwrap();
     let late = service(4, &[], vec![published(81, 80, PublishMode::Ingress)]);
@@ -93,10 +80,7 @@ fn node_indexes_are_unique_and_permanent() {
     changed.network_index = 1;
     world.apply(vec![Action::Update(changed.into())]).unwrap();
     assert_eq!(index(&world, 3), Some(2), "the index never changes");
-    let remove = Action::Remove {
-        id: ObjectId::Node(NodeId::from_number(5)),
-        version: None,
-    };
+    let remove = Action::Remove { id: ObjectId::Node(NodeId::from_number(5)), version: None };
     world.apply(vec![remove]).unwrap();
     world.make(vec![node(9).into()]);
     assert_eq!(index(&world, 9), Some(1));

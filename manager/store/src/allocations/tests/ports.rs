@@ -8,10 +8,8 @@ fn reserved_ports_cannot_be_published() {
     let mut ingress = network(9, "ingress", "10.0.0.0/24");
     ingress.spec.ingress = true;
     let mut manager = node(1);
-    manager.manager_status = Some(types::node::ManagerStatus {
-        raft_id: 1,
-        addr: "192.0.2.1:2377".to_owned(),
-    });
+    manager.manager_status =
+        Some(types::node::ManagerStatus { raft_id: 1, addr: "192.0.2.1:2377".to_owned() });
     world.make(vec![ingress.into(), manager.into()]);
     for (number, protocol, purpose) in [
         (2377, Protocol::Tcp, Some("managers")),
@@ -60,9 +58,7 @@ fn port_is_published_by_one_service() {
         assert_eq!(result.is_err(), clashes, "{first:?} {second:?}");
         if let Err(refusal) = result {
             assert!(
-                refusal
-                    .object
-                    .starts_with("port 80/tcp is already in use by service s1"),
+                refusal.object.starts_with("port 80/tcp is already in use by service s1"),
                 "{refusal}"
             );
         }
@@ -93,10 +89,7 @@ fn port_is_released_when_spec_changes() {
     world.apply(vec![give(1, &endpoint)]).unwrap();
     let stored = world.0.service(first.id).unwrap().clone();
     assert_eq!(stored.endpoint, endpoint);
-    assert_eq!(
-        stored.meta.version, before,
-        "updates by users remain possible"
-    );
+    assert_eq!(stored.meta.version, before, "updates by users remain possible");
     assert_eq!(allocated_port(&stored, &requested), Some(30_000));
 
     // A second service that was planned with the same port does not get it.
@@ -117,11 +110,7 @@ fn port_is_released_when_spec_changes() {
     assert_eq!(holders.count(), 0);
     world.apply(vec![give(1, &endpoint)]).unwrap();
     assert_eq!(
-        world
-            .0
-            .allocations()
-            .port_holders(Protocol::Tcp, 30_000)
-            .count(),
+        world.0.allocations().port_holders(Protocol::Tcp, 30_000).count(),
         0,
         "planned for an outdated spec"
     );

@@ -7,21 +7,14 @@ use super::*;
 use crate::Object;
 
 fn version(number: u64, data: &str) -> ContentVersion {
-    ContentVersion {
-        number,
-        created_at: NOW,
-        data: SecretBytes::new(data.as_bytes().to_vec()),
-    }
+    ContentVersion { number, created_at: NOW, data: SecretBytes::new(data.as_bytes().to_vec()) }
 }
 
 fn secret(id: u128, name: &str, versions: Vec<ContentVersion>) -> Secret {
     Secret {
         id: SecretId::from_number(id),
         meta: Meta::default(),
-        spec: SecretSpec {
-            name: name.into(),
-            ..SecretSpec::default()
-        },
+        spec: SecretSpec { name: name.into(), ..SecretSpec::default() },
         versions,
     }
 }
@@ -31,20 +24,14 @@ fn with_secret(mut service: Service, secret: u128, version: u64) -> Service {
         secret_id: SecretId::from_number(secret),
         secret_name: "db".into(),
         version,
-        target: ReferenceTarget::File(FileTarget {
-            name: "db".into(),
-            ..FileTarget::default()
-        }),
+        target: ReferenceTarget::File(FileTarget { name: "db".into(), ..FileTarget::default() }),
     };
     Arc::make_mut(&mut service.spec.task).container.secrets = vec![reference];
     service
 }
 
 fn remove(id: u128) -> Action {
-    Action::Remove {
-        id: ObjectId::Secret(SecretId::from_number(id)),
-        version: None,
-    }
+    Action::Remove { id: ObjectId::Secret(SecretId::from_number(id)), version: None }
 }
 
 #[test]
@@ -53,24 +40,15 @@ fn services_reference_only_existing_versions() {
     let create = |service| vec![Action::Create(Object::from(service))];
     let wanted = || with_secret(service(1, "web"), 1, 1);
     let refused = f.apply(create(wanted())).unwrap_err();
-    assert_eq!(
-        (refused.reason, refused.object.as_str()),
-        (RefusalReason::NotFound, "secret db")
-    );
-    f.apply(vec![Action::Create(
-        secret(1, "db", vec![version(1, "a")]).into(),
-    )])
-    .unwrap();
+    assert_eq!((refused.reason, refused.object.as_str()), (RefusalReason::NotFound, "secret db"));
+    f.apply(vec![Action::Create(secret(1, "db", vec![version(1, "a")]).into())]).unwrap();
     let unknown = create(with_secret(service(1, "web"), 1, 2));
     assert_eq!(f.reason(unknown), RefusalReason::NotFound);
     f.apply(create(wanted())).unwrap();
     assert_eq!(f.reason(vec![remove(1)]), RefusalReason::InUse);
     // In one transaction, the service is removed first.
     let service = ObjectId::Service(ServiceId::from_number(1));
-    let gone = Action::Remove {
-        id: service,
-        version: None,
-    };
+    let gone = Action::Remove { id: service, version: None };
     f.apply(vec![gone, remove(1)]).unwrap();
 }
 
@@ -84,19 +62,12 @@ fn update_keeps_data_and_referenced_versions() {
 
     let stored = |f: &Fixture| Secret::clone(f.state.secret(SecretId::from_number(1)).unwrap());
     let update = |f: &Fixture, versions| {
-        let changed = Secret {
-            versions,
-            ..stored(f)
-        };
+        let changed = Secret { versions, ..stored(f) };
         vec![Action::Update(changed.into())]
     };
     let two = update(&f, vec![version(1, ""), version(2, "b")]);
     f.apply(two).unwrap();
-    let data: Vec<_> = stored(&f)
-        .versions
-        .iter()
-        .map(|v| v.data.bytes().to_vec())
-        .collect();
+    let data: Vec<_> = stored(&f).versions.iter().map(|v| v.data.bytes().to_vec()).collect();
     assert_eq!(data, [b"a", b"b"]);
 
     let unknown = update(&f, vec![version(1, ""), version(2, ""), version(3, "")]);
@@ -118,19 +89,12 @@ fn update_keeps_data_and_referenced_versions() {
     live.spec = before.task.clone();
     let mut moved = Service::clone(f.state.service(ServiceId::from_number(1)).unwrap());
     moved.previous_spec = None;
-    f.apply(vec![
-        Action::Update(moved.into()),
-        Action::Create(live.into()),
-    ])
-    .unwrap();
+    f.apply(vec![Action::Update(moved.into()), Action::Create(live.into())]).unwrap();
     let dropped = update(&f, vec![version(2, "")]);
     assert_eq!(f.reason(dropped), RefusalReason::InUse);
     let ended = Action::TaskStatus {
         task: TaskId::from_number(1),
-        status: TaskStatus {
-            state: TaskState::Shutdown,
-            ..TaskStatus::default()
-        },
+        status: TaskStatus { state: TaskState::Shutdown, ..TaskStatus::default() },
     };
     let dropped = update(&f, vec![version(2, "")]);
     f.apply([vec![ended], dropped].concat()).unwrap();

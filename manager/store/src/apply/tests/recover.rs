@@ -15,25 +15,19 @@ fn manager(number: u128) -> Node {
 }
 
 fn member(raft_id: u64) -> ManagerStatus {
-    ManagerStatus {
-        raft_id,
-        addr: format!("10.0.0.{raft_id}:2377"),
-    }
+    ManagerStatus { raft_id, addr: format!("10.0.0.{raft_id}:2377") }
 }
 
 #[test]
 fn recovery_leaves_a_single_manager() {
     let mut f = Fixture::new();
-    let recover = |node: u128| Action::Recover {
-        node: NodeId::from_number(node),
-        member: member(9),
-    };
+    let recover =
+        |node: u128| Action::Recover { node: NodeId::from_number(node), member: member(9) };
     assert_eq!(f.reason(vec![recover(1)]), RefusalReason::NotFound);
     let worker = Node::new(NodeId::from_number(4));
     let mut objects: Vec<Object> = [1, 2, 3].map(|number| manager(number).into()).into();
     objects.extend([cluster().into(), worker.into()]);
-    f.apply(objects.into_iter().map(Action::Create).collect())
-        .unwrap();
+    f.apply(objects.into_iter().map(Action::Create).collect()).unwrap();
     assert_eq!(f.reason(vec![recover(5)]), RefusalReason::NotFound);
 
     for round in 1..=2 {
@@ -51,10 +45,7 @@ fn recovery_leaves_a_single_manager() {
             };
             assert_eq!((node.spec.role, node.role), (role, role));
             assert_eq!(node.manager_status, is_manager.then(|| member(9)));
-            assert_eq!(
-                access.demoted.contains_key(&node.id),
-                node.certificate.renew_now
-            );
+            assert_eq!(access.demoted.contains_key(&node.id), node.certificate.renew_now);
         }
     }
 }

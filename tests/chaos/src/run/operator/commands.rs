@@ -107,10 +107,7 @@ impl Operator<'_> {
         meanwhile: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<()> {
         let cluster = self.cluster;
-        let bad = Deployment {
-            fault: Some(fault),
-            ..self.deployment
-        };
+        let bad = Deployment { fault: Some(fault), ..self.deployment };
         bad.submit(cluster, manager)?;
         meanwhile(self)?;
         cluster.retry(WORK_MAX, || application::expect_good_web(cluster))?;
@@ -121,11 +118,7 @@ impl Operator<'_> {
         let rollback = format!("stack rollback --quiet --wait {WAIT} shop");
         match self.run_ctl(manager, &rollback) {
             // A deployment that is replaced during an outage does not count as having worked.
-            Err(error)
-                if error
-                    .to_string()
-                    .contains("no other deployment of the stack") =>
-            {
+            Err(error) if error.to_string().contains("no other deployment of the stack") => {
                 self.run_ctl(manager, &format!("{rollback} --to 1"))
             }
             result => result,

@@ -28,8 +28,7 @@ impl Operator<'_> {
     ) -> Result<()> {
         self.has_release = true;
         work(self, order).and(self.end_release())?;
-        self.cluster
-            .retry(WORK_MAX, || application::expect_good_web(self.cluster))
+        self.cluster.retry(WORK_MAX, || application::expect_good_web(self.cluster))
     }
 
     /// Rolls back a version that no client may see, promotes any other, and ends autoscaling.
@@ -62,10 +61,7 @@ impl Operator<'_> {
     }
 
     fn on_web(&self, order: Order, command: &str) -> Result<()> {
-        self.run_ctl(
-            order.manager,
-            &format!("service {command} --quiet {WAIT} shop_web"),
-        )
+        self.run_ctl(order.manager, &format!("service {command} --quiet {WAIT} shop_web"))
     }
 
     pub(super) fn canary(&self, order: Order) -> Result<()> {
@@ -75,18 +71,11 @@ impl Operator<'_> {
             &format!("update --env-add RELEASE={release} --update-steps 50%:2s,100%"),
         )?;
         // Docker's clients promote by removing the steps.
-        if order.uses_docker {
-            Ok(())
-        } else {
-            self.on_web(order, "promote")
-        }
+        if order.uses_docker { Ok(()) } else { self.on_web(order, "promote") }
     }
 
     pub(super) fn try_unseen(&self, order: Order) -> Result<()> {
-        self.on_web(
-            order,
-            &format!("update --env-add {CANDIDATE} --update-steps 0%:4s,0%"),
-        )
+        self.on_web(order, &format!("update --env-add {CANDIDATE} --update-steps 0%:4s,0%"))
     }
 
     /// Only the requests with a header reach the candidate.
@@ -119,23 +108,14 @@ impl Operator<'_> {
         let cluster = self.cluster;
         let manager = order.manager;
         self.has_release = true;
-        self.on_web(
-            order,
-            &format!("update --route-add {PLAIN_HOST},port=8080,tls=off"),
-        )?;
-        self.on_web(
-            order,
-            &format!("update --env-add {CANDIDATE} --update-steps 0%"),
-        )?;
+        self.on_web(order, &format!("update --route-add {PLAIN_HOST},port=8080,tls=off"))?;
+        self.on_web(order, &format!("update --env-add {CANDIDATE} --update-steps 0%"))?;
         self.on_web(order, &format!("update --route-rm {PLAIN_HOST}"))?;
         application::write_secret(cluster, &format!("trial-{}", cluster.history().work.len()))?;
         let file = cluster.dir.join("key");
         self.run_ctl(
             manager,
-            &format!(
-                "secret update --yes --quiet {WAIT} shop_key {}",
-                file.display()
-            ),
+            &format!("secret update --yes --quiet {WAIT} shop_key {}", file.display()),
         )?;
         self.scale(order)?;
         let kept = || {
@@ -149,9 +129,7 @@ impl Operator<'_> {
         let before = kept()?;
         self.end_release()?;
         let after = kept()?;
-        self.promise(before == after, || {
-            format!("a rollback has changed {before} to {after}")
-        });
+        self.promise(before == after, || format!("a rollback has changed {before} to {after}"));
         cluster.retry(WORK_MAX, || application::expect_good_web(cluster))?;
         self.expect_rejected(manager)
     }
@@ -192,10 +170,7 @@ impl Operator<'_> {
             if grows {
                 drop(crate::run::clients::request(cluster, order.manager, "busy"));
             }
-            ensure!(
-                is_smallest()? != grows,
-                "the replicas do not follow the load"
-            );
+            ensure!(is_smallest()? != grows, "the replicas do not follow the load");
             Ok(())
         })
     }
@@ -204,9 +179,7 @@ impl Operator<'_> {
         // A task of the job can make another node the better one.
         self.cluster.retry(WORK_MAX, || {
             self.on_web(order, "rebalance")?;
-            let moves = self
-                .cluster
-                .ctl(order.manager, "service rebalance --plan shop_web")?;
+            let moves = self.cluster.ctl(order.manager, "service rebalance --plan shop_web")?;
             ensure!(moves.is_empty(), "moves remain: {moves}");
             Ok(())
         })

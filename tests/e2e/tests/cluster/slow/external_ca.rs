@@ -42,20 +42,14 @@ fn serve(lab: &Lab, program: &Path) -> Server {
         let made = run(&mut cfssl(&format!("gencert {options} request.json"))).unwrap();
         let made: Value = serde_json::from_str(&made).unwrap();
         for (suffix, field) in [("", "cert"), ("-key", "key")] {
-            fs::write(
-                dir.join(format!("{name}{suffix}.pem")),
-                made[field].as_str().unwrap(),
-            )
-            .unwrap();
+            fs::write(dir.join(format!("{name}{suffix}.pem")), made[field].as_str().unwrap())
+                .unwrap();
         }
     }
     let mut serve = cfssl(&format!(
         "serve {authority} -address {address} -port {PORT} -tls-cert tls.pem -tls-key tls-key.pem"
     ));
-    let server = Server(
-        lab.outside(|| Ok(serve.stderr(Stdio::null()).spawn()?))
-            .unwrap(),
-    );
+    let server = Server(lab.outside(|| Ok(serve.stderr(Stdio::null()).spawn()?)).unwrap());
     wait_for("cfssl", || {
         let connected = lab.outside(|| Ok(TcpStream::connect((address, PORT))?));
         Ok(connected.map_err(|error| error.to_string()))
@@ -76,35 +70,21 @@ fn init_uses_the_external_ca() {
     let (first, root) = (lab.node(0), lab.dir().join("ca.pem"));
     let server = serve(&lab, &cfssl);
     let init = |port: u16, more: &str| {
-        let url = format!(
-            "https://{}:{port}/api/v1/cfssl/sign",
-            lab.outside_addresses()[0]
-        );
+        let url = format!("https://{}:{port}/api/v1/cfssl/sign", lab.outside_addresses()[0]);
         let external = format!("protocol=cfssl,url={url},cacert={}{more}", root.display());
-        format!(
-            "init --advertise-addr {} --external-ca {external}",
-            first.address()
-        )
+        format!("init --advertise-addr {} --external-ca {external}", first.address())
     };
     for (line, reason) in [
         (init(PORT + 1, ""), "is reachable"),
-        (
-            init(PORT, ",profile=server"),
-            "did not sign a valid certificate",
-        ),
+        (init(PORT, ",profile=server"), "did not sign a valid certificate"),
     ] {
         first.refuses(&line, reason);
         first.refuses("node ls", "not a swarm manager");
     }
 
     let printed = first.run(&init(PORT, ""));
-    assert_eq!(
-        first.run("swarm ca").trim(),
-        fs::read_to_string(&root).unwrap().trim()
-    );
-    let join = printed
-        .lines()
-        .find_map(|it| it.trim().strip_prefix("swarmctl join "));
+    assert_eq!(first.run("swarm ca").trim(), fs::read_to_string(&root).unwrap().trim());
+    let join = printed.lines().find_map(|it| it.trim().strip_prefix("swarmctl join "));
     let join = format!("join {}", join.unwrap());
     lab.node(1).run(&join);
     first.run("node promote n2");

@@ -43,11 +43,7 @@ fn install_without_managers(lab: &mut Lab, node: usize, programs: &Programs) {
     lab.node(node).start_daemon().unwrap();
     wait_for("the name of the service", || {
         let addresses = task.addresses_of("web")?;
-        Ok(if addresses.is_empty() {
-            Err("no address".to_owned())
-        } else {
-            Ok(())
-        })
+        Ok(if addresses.is_empty() { Err("no address".to_owned()) } else { Ok(()) })
     })
     .unwrap();
     for manager in 0..MANAGERS {
@@ -68,14 +64,9 @@ fn enter_containers(lab: &Lab, manager: usize) {
     let program = busybox::PROGRAM;
     for (node, container) in [(manager, "db.1"), (MANAGERS, "local")] {
         wait_for("a command in a container", || {
-            let output = lab
-                .node(node)
-                .try_run(&format!("exec {container} {program} echo here"))?;
-            Ok(if output == "here\n" {
-                Ok(())
-            } else {
-                Err(output)
-            })
+            let output =
+                lab.node(node).try_run(&format!("exec {container} {program} echo here"))?;
+            Ok(if output == "here\n" { Ok(()) } else { Err(output) })
         })
         .unwrap();
     }
@@ -125,9 +116,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     deploy(&lab);
     let nodes = lab.nodes().iter();
-    let at: Vec<_> = nodes
-        .map(|node| SocketAddr::new(node.address(), PORT))
-        .collect();
+    let at: Vec<_> = nodes.map(|node| SocketAddr::new(node.address(), PORT)).collect();
     for at in &at {
         wait_for("an answer", || lab.outside(|| calls::whoami(*at)).map(Ok)).unwrap();
     }
@@ -200,11 +189,7 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
     for node in 0..MANAGERS + WORKERS {
         install(&mut lab, node, &new);
     }
-    for (name, status) in [
-        ("tried", "updating"),
-        ("rolling", "updating"),
-        ("paused", "paused"),
-    ] {
+    for (name, status) in [("tried", "updating"), ("rolling", "updating"), ("paused", "paused")] {
         wait_status(&lab, name, status);
     }
 
@@ -225,19 +210,9 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
         ("rolling", "succeeded succeeded"),
         ("tried", "succeeded succeeded rolled back succeeded"),
     ] {
-        let history = lab
-            .node(0)
-            .run(&format!("service history --format {{{{.Result}}}} {name}"));
-        assert_eq!(
-            history.lines().collect::<Vec<_>>().join(" "),
-            results,
-            "{name}"
-        );
+        let history = lab.node(0).run(&format!("service history --format {{{{.Result}}}} {name}"));
+        assert_eq!(history.lines().collect::<Vec<_>>().join(" "), results, "{name}");
     }
-    assert!(
-        lab.node(0)
-            .run("service inspect tried")
-            .contains("VERSION=2")
-    );
+    assert!(lab.node(0).run("service inspect tried").contains("VERSION=2"));
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
 }

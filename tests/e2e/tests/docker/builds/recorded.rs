@@ -19,11 +19,8 @@ pub(super) fn directory() -> PathBuf {
 pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<String> {
     let (case, context) = (directory().join(name), docker.dir().join(name));
     let read = |file: &str| std::fs::read_to_string(case.join(file)).ok();
-    let script = |file| {
-        docker
-            .sh(&format!("cd {name}; {}", read(file).unwrap_or_default()))
-            .unwrap()
-    };
+    let script =
+        |file| docker.sh(&format!("cd {name}; {}", read(file).unwrap_or_default())).unwrap();
     let copy = format!(
         "cp -r {} .; cd {name}; rm -f args args2 again env setup expected.json",
         case.display()
@@ -33,23 +30,14 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     let build = |mut command: Command, args: &str| {
         let env = read("env").unwrap_or_default();
         command.envs(env.lines().filter_map(|line| line.split_once('=')));
-        command
-            .args(["build", "--iidfile", "../id"])
-            .args(args.lines())
-            .arg(".");
+        command.args(["build", "--iidfile", "../id"]).args(args.lines()).arg(".");
         std::fs::write(docker.dir().join("id"), "").unwrap();
         let output = command.current_dir(&context).output().unwrap();
-        (
-            output,
-            std::fs::read_to_string(docker.dir().join("id")).unwrap_or_default(),
-        )
+        (output, std::fs::read_to_string(docker.dir().join("id")).unwrap_or_default())
     };
     let mut args = read("args").unwrap_or_default();
     if read("again").is_some() {
-        assert!(
-            build(docker.command(&[]), &args).0.status.success(),
-            "{name}"
-        );
+        assert!(build(docker.command(&[]), &args).0.status.success(), "{name}");
         script("again");
         args = read("args2").unwrap_or(args);
     }
@@ -58,23 +46,15 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     let (own, own_id) = build(node.ctl_command(&[]), &args.replace("--no-cache\n", ""));
     let (text, own_text) = (printed(&output), printed(&own));
     let expected: Value = serde_json::from_str(&read("expected.json").unwrap()).unwrap();
-    let error = text
-        .rsplit_once("failed to solve: ")
-        .map_or("", |(_, error)| error.trim());
+    let error = text.rsplit_once("failed to solve: ").map_or("", |(_, error)| error.trim());
     let mut problems = vec![];
     if output.status.success() != own.status.success() || id != own_id || !own_text.contains(error)
     {
         problems.push("another result".to_owned());
     }
     // The builder marks the second directive instead of the first.
-    let expected = if name == "directive-twice" {
-        Value::Null
-    } else {
-        expected
-    };
-    let missing = required(&expected, error)
-        .into_iter()
-        .filter(|words| !text.contains(words));
+    let expected = if name == "directive-twice" { Value::Null } else { expected };
+    let missing = required(&expected, error).into_iter().filter(|words| !text.contains(words));
     problems.extend(missing.map(|words| format!("{words:?} is missing")));
     let describe =
         |what| format!("{name}: {what}\ndocker: {id}\n{text}swarmctl: {own_id}\n{own_text}");
@@ -85,10 +65,7 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
 /// purpose.
 fn required<'a>(expected: &'a Value, error: &str) -> Vec<&'a str> {
     let mut parts = Vec::from_iter(expected["output"].as_str());
-    match expected["error"]
-        .as_str()
-        .and_then(|it| it.rsplit_once("ERROR: "))
-    {
+    match expected["error"].as_str().and_then(|it| it.rsplit_once("ERROR: ")) {
         Some((excerpt, recorded)) if !error.is_empty() && recorded.ends_with(error) => {
             parts.extend(excerpt.lines().filter(|line| line.contains("| >>>")));
         }

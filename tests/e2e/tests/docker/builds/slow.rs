@@ -11,13 +11,10 @@ fn recorded_builds_have_the_same_result() {
     };
     let entries = std::fs::read_dir(recorded::directory()).unwrap().flatten();
     let cases = entries.filter(|entry| entry.path().is_dir());
-    let names: Vec<_> = cases
-        .map(|entry| entry.file_name().into_string().unwrap())
-        .collect();
+    let names: Vec<_> = cases.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert!(names.len() > 100);
-    let differences = names
-        .iter()
-        .flat_map(|name| recorded::differences(&docker, lab.node(0), name));
+    let differences =
+        names.iter().flat_map(|name| recorded::differences(&docker, lab.node(0), name));
     let differences: Vec<_> = differences.collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
@@ -27,26 +24,13 @@ fn compose_builds_several_services_at_once() {
     let Some((lab, docker)) = start(&[Client::DebianBuildx, Client::Compose]) else {
         return;
     };
-    dockerfile(
-        &docker,
-        "FROM busybox\nARG NAME\nCOPY f /\nRUN echo $NAME >> /f",
-    );
+    dockerfile(&docker, "FROM busybox\nARG NAME\nCOPY f /\nRUN echo $NAME >> /f");
     let service = |name| format!("  {name}:\n    build: {{context: app, args: [NAME={name}]}}\n");
-    let file = [
-        "name: shop\nservices:\n".to_owned(),
-        service("web"),
-        service("db"),
-    ]
-    .concat();
+    let file = ["name: shop\nservices:\n".to_owned(), service("web"), service("db")].concat();
     std::fs::write(docker.dir().join("compose.yaml"), file).unwrap();
-    docker
-        .sh("echo text > app/f; docker compose build")
-        .unwrap();
+    docker.sh("echo text > app/f; docker compose build").unwrap();
     for name in ["web", "db"] {
-        assert_eq!(
-            run(lab.node(0), &format!("shop-{name}"), "cat /f"),
-            format!("text\n{name}\n")
-        );
+        assert_eq!(run(lab.node(0), &format!("shop-{name}"), "cat /f"), format!("text\n{name}\n"));
     }
 }
 
@@ -65,8 +49,6 @@ fn steps_reach_the_ssh_agent_of_the_client() {
         cp $add $(ldd $add | grep -o '/[^ ]*') app; ssh-keygen -lf key | cut -d' ' -f2";
     let fingerprint = docker.sh(prepare).unwrap();
     crate::images::refuses(&docker, "docker build app", "--ssh default");
-    let output = docker
-        .sh("docker build --ssh default=key app 2>&1")
-        .unwrap();
+    let output = docker.sh("docker build --ssh default=key app 2>&1").unwrap();
     assert!(output.contains(fingerprint.trim()), "{output}");
 }

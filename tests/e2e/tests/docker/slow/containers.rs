@@ -53,11 +53,6 @@ fn client_in_a_remapped_container_needs_the_users_of_the_host() {
     let output = in_container(&docker, "--userns host", START_AND_REMOVE).unwrap();
     assert_eq!(output, "inside\ninner\nagain\n");
     // As in Docker, the root of such a container has no rights on the host.
-    let error = in_container(&docker, "", "/docker ps")
-        .unwrap_err()
-        .to_string();
-    assert!(
-        error.contains("permission denied") || error.contains("300000000"),
-        "{error}"
-    );
+    let error = in_container(&docker, "", "/docker ps").unwrap_err().to_string();
+    assert!(error.contains("permission denied") || error.contains("300000000"), "{error}");
 }

@@ -27,9 +27,7 @@ fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
             --label traefik.http.services.web.loadbalancer.server.port=8080 web:1";
     docker.sh(create).unwrap();
     // The program is too large for a new image, and may need the C library of this host.
-    let libraries = ["/lib", "/lib64"]
-        .into_iter()
-        .filter(|dir| Path::new(dir).exists());
+    let libraries = ["/lib", "/lib64"].into_iter().filter(|dir| Path::new(dir).exists());
     let libraries = libraries.map(|dir| format!("--mount type=bind,src={dir},dst={dir},ro"));
     let libraries = libraries.collect::<Vec<_>>().join(" ");
     let create = format!(
@@ -55,9 +53,7 @@ fn traefik_routes_to_services_by_their_labels() {
         let mut pages = BTreeSet::new();
         let answered = wait_for("answers of all tasks", || {
             pages.insert(lab.fetch(lab.node(1).address(), 8000, "/")?);
-            Ok((pages.len() == count)
-                .then_some(())
-                .ok_or(format!("{pages:?}")))
+            Ok((pages.len() == count).then_some(()).ok_or(format!("{pages:?}")))
         });
         let logs =
             || docker.sh("docker service logs traefik; docker service ps --no-trunc traefik");
@@ -88,13 +84,7 @@ fn prometheus_discovers_nodes_services_and_tasks() {
     docker.sh(start).unwrap();
     let node = lab.node(1).address().to_string();
     let expected = [
-        (
-            "nodes",
-            "node_address",
-            node.as_str(),
-            "node_role",
-            "worker",
-        ),
+        ("nodes", "node_address", node.as_str(), "node_role", "worker"),
         ("services", "service_name", "web", "network_name", "front"),
         ("tasks", "service_name", "web", "node_hostname", "n2"),
         ("tasks", "task_state", "running", "network_name", "front"),
@@ -108,10 +98,7 @@ fn prometheus_discovers_nodes_services_and_tasks() {
             Ok(std::io::read_to_string(stream)?)
         })?;
         let answer: Value = Response::parse(page.as_bytes())?.json()?;
-        let targets = answer["data"]["droppedTargets"]
-            .as_array()
-            .cloned()
-            .unwrap_or_default();
+        let targets = answer["data"]["droppedTargets"].as_array().cloned().unwrap_or_default();
         let is_found = expected.iter().all(|(job, first, a, second, b)| {
             targets.iter().any(|target| {
                 let labels = &target["discoveredLabels"];

@@ -57,10 +57,7 @@ fn second_run_of_ansible_changes_nothing() {
 
 #[test]
 fn testcontainers_connects_containers_and_copies_files() {
-    run_script(
-        "two_containers.py",
-        &[Client::DockerPy, Client::Testcontainers],
-    );
+    run_script("two_containers.py", &[Client::DockerPy, Client::Testcontainers]);
 }
 
 #[test]
@@ -78,9 +75,7 @@ fn dockerode_manages_services() {
 fn bollard_decodes_services() {
     let cargo = |words: &str| {
         let mut command = Command::new(env!("CARGO"));
-        command
-            .current_dir(source("bollard"))
-            .args(words.split(' '));
+        command.current_dir(source("bollard")).args(words.split(' '));
         command
     };
     if let Err(error) = run(&mut cargo("fetch --locked")) {

@@ -8,11 +8,7 @@ use swarm_e2e::docker::{http, unlisted_calls};
 /// Makes a call, which must succeed. Returns `null` for other answers than JSON.
 #[track_caller]
 fn call(node: &Node, call: &str, body: &Value) -> Value {
-    let body = if body.is_null() {
-        String::new()
-    } else {
-        body.to_string()
-    };
+    let body = if body.is_null() { String::new() } else { body.to_string() };
     let response = http::request(node, &call.replacen(" /", " /v1.41/", 1), body).unwrap();
     assert!(response.status < 300, "{call}: {}", response.text());
     response.json().unwrap_or_default()
@@ -23,10 +19,7 @@ fn call(node: &Node, call: &str, body: &Value) -> Value {
 fn calls(node: &Node, calls: &[(&str, &str)]) {
     for (name, pointer) in calls {
         let answer = call(node, name, &Value::Null);
-        assert!(
-            answer.pointer(pointer).is_some(),
-            "{name}: no {pointer} in {answer}"
-        );
+        assert!(answer.pointer(pointer).is_some(), "{name}: no {pointer} in {answer}");
     }
 }
 
@@ -50,21 +43,9 @@ fn create(node: &Node) {
             json!({"Name": "front", "Driver": "overlay", "CheckDuplicate": true}),
             "Id",
         ),
-        (
-            "volumes/create",
-            json!({"Name": "data", "Driver": "local", "DriverOpts": {}}),
-            "Name",
-        ),
-        (
-            "secrets/create",
-            json!({"Name": "word", "Data": "YQ==", "Labels": {}}),
-            "ID",
-        ),
-        (
-            "configs/create",
-            json!({"Name": "site", "Data": "YQ==", "Labels": {}}),
-            "ID",
-        ),
+        ("volumes/create", json!({"Name": "data", "Driver": "local", "DriverOpts": {}}), "Name"),
+        ("secrets/create", json!({"Name": "word", "Data": "YQ==", "Labels": {}}), "ID"),
+        ("configs/create", json!({"Name": "site", "Data": "YQ==", "Labels": {}}), "ID"),
         (
             "services/create",
             json!({"Name": "web", "TaskTemplate": task, "Networks": [{"Target": "front"}]}),
@@ -91,10 +72,7 @@ fn snapshot_and_pages(node: &Node) {
             ("GET /nodes", "/0/Description/Resources/NanoCPUs"),
             ("GET /services", "/0/Spec/TaskTemplate/Networks/0/Target"),
             ("GET /services/web", "/Endpoint/VirtualIPs/0/Addr"),
-            (
-                "GET /services/web/logs?stdout=1&stderr=1&since=0&tail=100&timestamps=0",
-                "",
-            ),
+            ("GET /services/web/logs?stdout=1&stderr=1&since=0&tail=100&timestamps=0", ""),
             (
                 "GET /tasks?filters=%7B%22service%22:[%22web%22]%7D",
                 "/0/Status/ContainerStatus/ContainerID",
@@ -117,10 +95,7 @@ fn snapshot_and_pages(node: &Node) {
 fn buttons(node: &Node) {
     let mut service = call(node, "GET /services/web", &Value::Null);
     service["Spec"]["TaskTemplate"]["ForceUpdate"] = json!(1);
-    let update = format!(
-        "POST /services/web/update?version={}",
-        service["Version"]["Index"]
-    );
+    let update = format!("POST /services/web/update?version={}", service["Version"]["Index"]);
     call(node, &update, &service["Spec"]);
     calls(
         node,

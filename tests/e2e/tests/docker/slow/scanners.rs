@@ -19,11 +19,7 @@ fn scanners_find_the_packages_of_an_image() {
         return;
     };
     let node = lab.node(0);
-    let clients = (
-        Docker::new(node),
-        Client::Trivy.install(),
-        Client::Syft.install(),
-    );
+    let clients = (Docker::new(node), Client::Trivy.install(), Client::Syft.install());
     let (Some(docker), Some(trivy), Some(syft)) = clients else {
         return;
     };
@@ -34,9 +30,7 @@ fn scanners_find_the_packages_of_an_image() {
     let id = node.run("image inspect --format {{.Id}} shop:1");
     let scan = |program, line: &str| -> Value {
         let mut command = docker.program(program);
-        command
-            .args(words(line))
-            .env("SYFT_CHECK_FOR_APP_UPDATE", "false");
+        command.args(words(line)).env("SYFT_CHECK_FOR_APP_UPDATE", "false");
         serde_json::from_str(&run(&mut command).unwrap()).unwrap()
     };
 
@@ -45,10 +39,7 @@ fn scanners_find_the_packages_of_an_image() {
         "image --quiet --image-src docker --scanners license --list-all-pkgs --offline-scan \
          --skip-version-check --disable-telemetry --format cyclonedx shop:1",
     );
-    assert!(
-        report["metadata"].to_string().contains(id.trim()),
-        "{report}"
-    );
+    assert!(report["metadata"].to_string().contains(id.trim()), "{report}");
     assert_eq!(zlib(&report["components"]), ["1.3.1-r0"], "{report}");
 
     let report = scan(&syft, "scan --quiet --output json docker:shop:1");

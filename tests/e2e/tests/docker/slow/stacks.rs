@@ -10,16 +10,8 @@ use swarm_e2e::docker::Docker;
 
 /// `wide` is refused, because it has an unknown driver option for the attachment of a network.
 const SAMPLES: [&str; 5] = ["shop", "edge", "monitor", "batch", "base+production"];
-const IMAGES: [&str; 8] = [
-    "agent",
-    "app",
-    "cart",
-    "collector",
-    "postgres",
-    "proxy",
-    "redis",
-    "web",
-];
+const IMAGES: [&str; 8] =
+    ["agent", "app", "cart", "collector", "postgres", "proxy", "redis", "web"];
 
 fn samples() -> PathBuf {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../ctl/compose/tests/samples");
@@ -34,19 +26,10 @@ fn docker_stack_deploys_the_samples() {
     let Some(docker) = Docker::new(lab.node(0)) else {
         return;
     };
-    let command = [
-        busybox::PROGRAM,
-        "sh",
-        "-c",
-        "trap exit TERM INT; sleep 1000 & wait",
-    ];
+    let command = [busybox::PROGRAM, "sh", "-c", "trap exit TERM INT; sleep 1000 & wait"];
     for image in IMAGES {
         let name = &format!("example/{image}:1");
-        let recipe = ImageRecipe {
-            name,
-            command: &command,
-            ..ImageRecipe::busybox()
-        };
+        let recipe = ImageRecipe { name, command: &command, ..ImageRecipe::busybox() };
         lab.load_image(&recipe).unwrap();
     }
     let external =
@@ -65,18 +48,13 @@ fn docker_stack_deploys_the_samples() {
         let sent: Value = serde_json::from_str(&sent).unwrap();
         for spec in sent["services"].as_array().unwrap() {
             let name = spec["Name"].as_str().unwrap();
-            let stored = docker.json(&format!(
-                "docker service inspect -f '{{{{json .Spec}}}}' {name}"
-            ));
+            let stored =
+                docker.json(&format!("docker service inspect -f '{{{{json .Spec}}}}' {name}"));
             assert_contains(&stored.unwrap()[0], spec, name);
         }
         for list in ["ls", "services demo", "ps demo"] {
-            wait_for(list, || {
-                docker
-                    .json(&format!("docker stack {list} --format json"))
-                    .map(Ok)
-            })
-            .unwrap();
+            wait_for(list, || docker.json(&format!("docker stack {list} --format json")).map(Ok))
+                .unwrap();
         }
         if sample == "edge" {
             runs_and_stays(&docker, &deploy);
@@ -109,11 +87,7 @@ fn assert_contains(stored: &Value, sent: &Value, path: &str) {
             }
         }
         Value::Array(values) => {
-            assert_eq!(
-                stored.as_array().map_or(0, Vec::len),
-                values.len(),
-                "{path}"
-            );
+            assert_eq!(stored.as_array().map_or(0, Vec::len), values.len(), "{path}");
             for (index, value) in values.iter().enumerate() {
                 assert_contains(&stored[index], value, path);
             }

@@ -95,9 +95,7 @@ fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
         let archive = lab.dir().join("web.tar");
         write_example_image(&lab.programs().web, version, &archive).unwrap();
         for docker in nodes {
-            docker
-                .sh(&format!("docker load -i {}", archive.display()))
-                .unwrap();
+            docker.sh(&format!("docker load -i {}", archive.display())).unwrap();
         }
     }
     let create = "docker network create -d overlay --attachable --label a=b front
@@ -128,11 +126,7 @@ fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
     );
     refused(manager, "docker secret rm password", "in use");
     refused(manager, "docker network rm front", "in use");
-    refused(
-        manager,
-        "docker service create -d --name web web:1",
-        "already exists",
-    );
+    refused(manager, "docker service create -d --name web web:1", "already exists");
     refused(manager, "docker service inspect missing", "o such service");
 }
 
@@ -181,22 +175,14 @@ fn every_format_is_json(docker: &Docker) {
 }
 
 fn change_services(lab: &Lab, docker: &Docker) {
-    docker
-        .sh("docker service update -q --image web:2 --env-add A=1 web")
-        .unwrap();
+    docker.sh("docker service update -q --image web:2 --env-add A=1 web").unwrap();
     until_version(lab, "2");
     docker.sh("docker service rollback -q web").unwrap();
     until_version(lab, "1");
     let tasks = "docker service ps -q -f desired-state=running web";
     let before = docker.sh(tasks).unwrap();
-    docker
-        .sh("docker service update -q --label-add a=b web")
-        .unwrap();
-    assert_eq!(
-        docker.sh(tasks).unwrap(),
-        before,
-        "a label restarts nothing"
-    );
+    docker.sh("docker service update -q --label-add a=b web").unwrap();
+    assert_eq!(docker.sh(tasks).unwrap(), before, "a label restarts nothing");
     docker.sh("docker service scale web=3").unwrap();
     let list = "docker service ls -f label=a=b --format '{{.Name}} {{.Replicas}}'";
     until(docker, list, &["web 3/3"]);
@@ -205,11 +191,7 @@ fn change_services(lab: &Lab, docker: &Docker) {
 fn change_nodes(manager: &Docker, worker: &Docker) {
     let drain = "docker node update --availability drain --label-add zone=a n4";
     manager.sh(drain).unwrap();
-    until(
-        manager,
-        "docker node ps -q -f desired-state=running n4",
-        &[],
-    );
+    until(manager, "docker node ps -q -f desired-state=running n4", &[]);
     let list = "docker node ls -f node.label=zone=a --format '{{.Hostname}} {{.Availability}}'";
     until(manager, list, &["n4 Drain"]);
     let is_manager = "docker info -f {{.Swarm.ControlAvailable}}";
@@ -228,15 +210,9 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
         assert_ne!(show(), before, "{rotate}");
     };
     for (show, rotate) in [
-        (
-            "swarm join-token -q worker",
-            "swarm join-token --rotate worker",
-        ),
+        ("swarm join-token -q worker", "swarm join-token --rotate worker"),
         ("swarm ca", "swarm ca --rotate -q"),
-        (
-            "swarm unlock-key -q 2>&1 || true",
-            "swarm update --autolock",
-        ),
+        ("swarm unlock-key -q 2>&1 || true", "swarm update --autolock"),
     ] {
         change(show, rotate);
     }

@@ -32,13 +32,7 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
         let page = || lab.fetch(address, port, "/").map(Ok);
         wait_for(&format!("port {port} of {address}"), page).unwrap();
     }
-    for (address, port) in [
-        (ipv6, 8004),
-        (ipv4, 8006),
-        (ipv6, 8104),
-        (ipv6, 8204),
-        (ipv4, 8206),
-    ] {
+    for (address, port) in [(ipv6, 8004), (ipv4, 8006), (ipv6, 8104), (ipv6, 8204), (ipv4, 8206)] {
         let page = lab.fetch(address, port, "/");
         assert!(page.is_err(), "port {port} of {address}: {page:?}");
     }

@@ -46,10 +46,9 @@ pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
     let stack = "services: {idle: {image: 'busybox:1', deploy: {replicas: 0}}}";
     std::fs::write(&file, stack).unwrap();
     node.run(&format!("stack deploy -d -c {} twin", file.display()));
-    for words in [
-        "run --rm --network twin_default busybox:1 /bin/busybox true",
-        "network rm twin_default",
-    ] {
+    for words in
+        ["run --rm --network twin_default busybox:1 /bin/busybox true", "network rm twin_default"]
+    {
         node.refuses(words, "exists on this node and in the swarm");
     }
     let container = r#"{"Image": "busybox:1", "HostConfig": {"NetworkMode": "twin_default"}}"#;

@@ -24,26 +24,17 @@ fn trials_divide_connections_and_lose_no_request() {
 
     let load = Load::start(&lab, &ports(&lab));
     for version in [2, 3] {
-        manager.run(&format!(
-            "service update --env-add VERSION={version} --update-steps 0% web"
-        ));
+        manager.run(&format!("service update --env-add VERSION={version} --update-steps 0% web"));
         eventually("the name of the candidate", || {
-            let next = addresses("next.web")
-                .first()
-                .map(|it| SocketAddr::new(*it, 8080));
+            let next = addresses("next.web").first().map(|it| SocketAddr::new(*it, 8080));
             Ok(next.is_some_and(|at| {
-                clients[0]
-                    .whoami(at)
-                    .is_ok_and(|it| it["version"] == version.to_string())
+                clients[0].whoami(at).is_ok_and(|it| it["version"] == version.to_string())
             }))
         })
         .unwrap();
         assert_eq!(addresses("tasks.web"), stable_addresses);
     }
-    manager.refuses(
-        "service update --network-rm back web",
-        "need all their networks",
-    );
+    manager.refuses("service update --network-rm back web", "need all their networks");
     manager.run("service rollback web");
     wait_share(&lab, 0);
     assert_eq!(load.versions(), ["1".to_owned()].into());
@@ -51,10 +42,8 @@ fn trials_divide_connections_and_lose_no_request() {
     manager.run("service update --env-add VERSION=2 --update-steps 0%,100% web");
     manager.run("service promote web");
     wait_share(&lab, 100);
-    eventually("the switch of the names", || {
-        Ok(addresses("tasks.web") == addresses("next.web"))
-    })
-    .unwrap();
+    eventually("the switch of the names", || Ok(addresses("tasks.web") == addresses("next.web")))
+        .unwrap();
     manager.run("service rollback web");
     wait_share(&lab, 0);
     assert_eq!(tasks(&lab, "web"), stable);
@@ -67,16 +56,11 @@ fn replace_leader(lab: &mut Lab) {
     let leader = Demo::new(lab, &mut Silent, None).leader().unwrap();
     lab.node(leader).stop_daemon(9).unwrap();
     let other = lab.node((leader + 1) % 3);
-    eventually("a write", || {
-        Ok(other.try_run("node update --label-add a=b n1").is_ok())
-    })
-    .unwrap();
+    eventually("a write", || Ok(other.try_run("node update --label-add a=b n1").is_ok())).unwrap();
     // The length of the outage. It exceeds the time for which tasks serve after their stop.
     std::thread::sleep(std::time::Duration::from_secs(2));
     lab.node(leader).start_daemon().unwrap();
-    Demo::new(lab, &mut Silent, None)
-        .wait_nodes_ready(3)
-        .unwrap();
+    Demo::new(lab, &mut Silent, None).wait_nodes_ready(3).unwrap();
 }
 
 #[test]
@@ -98,13 +82,10 @@ fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
         );
         let file = lab.dir().join("site.conf");
         std::fs::write(&file, text).unwrap();
-        lab.node(0)
-            .run(&format!("config create v{version} {}", file.display()));
+        lab.node(0).run(&format!("config create v{version} {}", file.display()));
     }
     let target = "target=/etc/nginx/conf.d/default.conf";
-    lab.node(0).run(&format!(
-        "{CREATE} --replicas 3 --config source=v1,{target} nginx:1"
-    ));
+    lab.node(0).run(&format!("{CREATE} --replicas 3 --config source=v1,{target} nginx:1"));
     wait_share(&lab, 0);
     let load = Load::start(&lab, &ports(&lab));
     // The old and the new version, the steps, the last command, and the share of version 2 after each command.

@@ -13,14 +13,11 @@ const HOST: &str = "shop.example.com";
 
 fn leader(lab: &Lab) -> usize {
     wait_for("a leader with two followers", || {
-        let list = lab
-            .node(0)
-            .try_run("node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}")?;
+        let list =
+            lab.node(0).try_run("node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}")?;
         let leads = |node: &Node| list.contains(&format!("{}:Ready:Leader", node.name()));
         let leader = lab.nodes().iter().position(leads);
-        Ok(leader
-            .filter(|_| list.matches("Ready:Reachable").count() == 2)
-            .ok_or(list))
+        Ok(leader.filter(|_| list.matches("Ready:Reachable").count() == 2).ok_or(list))
     })
     .unwrap()
 }
@@ -35,25 +32,16 @@ mod slow {
         };
         let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
         lab.node(0).run(&authority.consent);
-        lab.node(0)
-            .run(&format!("{CREATE} --name web {PLAIN} web:1"));
-        let phases = [
-            "/order-plz",
-            "/authZ/",
-            "/chalZ/",
-            "/finalize-order/",
-            "/certZ/",
-        ];
+        lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
+        let phases = ["/order-plz", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"];
         for (number, phase) in phases.map(|it| format!("POST {it}")).iter().enumerate() {
             let (host, leader) = (format!("{number}.example.com"), lab.node(leader(&lab)));
             Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
             let (before, start) = (authority.count(phase), Instant::now());
             std::thread::scope(|scope| {
                 scope.spawn(|| {
-                    leader.finish(
-                        &format!("service update -d --route-add {host},port=8080 web"),
-                        "",
-                    )
+                    leader
+                        .finish(&format!("service update -d --route-add {host},port=8080 web"), "")
                 });
                 while authority.count(phase) == before {
                     assert!(start.elapsed() < TIMEOUT, "no {phase}");
@@ -65,9 +53,8 @@ mod slow {
             let site = Site::https(&host, &authority.root).unwrap();
             site.wait(&lab, 0..3).unwrap();
             println!("{phase}: {:?}", start.elapsed());
-            let served = addresses(&lab)
-                .into_iter()
-                .map(|it| lab.outside(|| site.certificate(it)).unwrap());
+            let served =
+                addresses(&lab).into_iter().map(|it| lab.outside(|| site.certificate(it)).unwrap());
             assert_eq!(
                 (served.collect::<BTreeSet<_>>().len(), authority.issued()),
                 (1, number + 1),
@@ -89,10 +76,7 @@ fn deploy_command(lab: &Lab) -> String {
         "services: {{web: {{image: 'web:1', deploy: {{labels: {{swarm.route: '{HOST},port=8080'}}}}}}}}"
     );
     std::fs::write(&file, text).unwrap();
-    format!(
-        "stack deploy --resolve-image never -c {} shop",
-        file.display()
-    )
+    format!("stack deploy --resolve-image never -c {} shop", file.display())
 }
 
 #[test]
@@ -110,9 +94,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     wait_output(manager, &deploy, "plaintext");
 
     let status = || {
-        lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[]))
-            .unwrap()
-            .status
+        lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[])).unwrap().status
     };
     manager.refuses(&format!("{deploy} --wait"), "has no certificate");
     let history = manager.finish("stack history shop", "").errors;
@@ -120,20 +102,13 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     wait_output(manager, "route ls", "failed: ");
     wait_output(manager, "route ls", "Behind NAT");
     wait_output(manager, "doctor", "point its records to 10.0.0.1");
-    wait_output(
-        manager,
-        "events --since 1h --until 0s",
-        "service certificate",
-    );
+    wait_output(manager, "events --since 1h --until 0s", "service certificate");
     assert_eq!(status(), 503);
     Authority::point(&lab, HOST, manager.address()).unwrap();
     manager.run(&format!("route retry {HOST}"));
     manager.run(&format!("{deploy} --wait"));
     let unchanged = manager.finish(&format!("{deploy} --wait"), "").errors;
-    assert!(
-        unchanged.contains(" services run") && !unchanged.contains("0 of "),
-        "{unchanged}"
-    );
+    assert!(unchanged.contains(" services run") && !unchanged.contains("0 of "), "{unchanged}");
     let site = Site::https(HOST, &authority.root).unwrap();
     site.wait(&lab, [0]).unwrap();
     wait_output(manager, "route ls", "valid, renewal in");
@@ -161,19 +136,13 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
 
 #[test]
 fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
-    let Some(lab) = harness::has_package("openssl", "openssl")
-        .then(|| swarm(1, 1))
-        .flatten()
+    let Some(lab) = harness::has_package("openssl", "openssl").then(|| swarm(1, 1)).flatten()
     else {
         return;
     };
     let (manager, dir) = (lab.node(0), lab.dir().display());
     let [old, new] = ["old", "new"].map(|name| {
-        Site::https(
-            HOST,
-            &self_signed(lab.dir(), name, "DNS:*.example.com").unwrap(),
-        )
-        .unwrap()
+        Site::https(HOST, &self_signed(lab.dir(), name, "DNS:*.example.com").unwrap()).unwrap()
     });
     manager.run(&format!("secret create own {dir}/old.pem"));
     manager.run(&format!(
@@ -194,27 +163,17 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
             })
         })
         .collect();
-    floods
-        .into_iter()
-        .for_each(|flood| flood.join().unwrap().unwrap());
+    floods.into_iter().for_each(|flood| flood.join().unwrap().unwrap());
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
-    assert!(
-        lab.nodes()
-            .iter()
-            .all(|it| !it.log_tail(1000).contains("lost=1"))
-    );
+    assert!(lab.nodes().iter().all(|it| !it.log_tail(1000).contains("lost=1")));
     assert_eq!(manager.run("service ps -q web"), tasks);
 
     // A daemon that starts without a manager leaves the proxy its keys.
-    lab.nodes()
-        .iter()
-        .for_each(|node| node.stop_daemon(9).unwrap());
+    lab.nodes().iter().for_each(|node| node.stop_daemon(9).unwrap());
     lab.node(1).start_daemon().unwrap();
     new.wait(&lab, 0..2).unwrap();
     let key = std::fs::read_to_string(format!("{dir}/new.key")).unwrap();
     let mut search = Command::new("grep");
-    search
-        .args(["-rlF", key.lines().nth(2).unwrap()])
-        .args(lab.nodes().iter().map(Node::dir));
+    search.args(["-rlF", key.lines().nth(2).unwrap()]).args(lab.nodes().iter().map(Node::dir));
     assert_eq!(search.status().unwrap().code(), Some(1));
 }

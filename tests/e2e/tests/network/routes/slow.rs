@@ -24,43 +24,26 @@ impl Visit {
         })?;
         let lab = swarm(1, 1)?;
         let (_, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
-        lab.node(1)
-            .run(&format!("image load -i {}", archive.display()));
+        lab.node(1).run(&format!("image load -i {}", archive.display()));
         let root = self_signed(lab.dir(), "own", &format!("DNS:{HOST}")).unwrap();
         let manager = lab.node(0);
-        manager.run(&format!(
-            "secret create own {}/own.pem",
-            lab.dir().display()
-        ));
+        manager.run(&format!("secret create own {}/own.pem", lab.dir().display()));
         manager.run(&format!(
             "{CREATE} -d --name app --constraint node.role==worker --route {HOST},port=8080,tls=secret:own {application}:1"
         ));
         let site = Site::https(HOST, &root).unwrap();
         let plain = || Site::http(HOST).request(manager.address(), "GET /a?b", &[]);
         let secure = || site.request(manager.address(), "GET /", &[]);
-        lab.outside(|| eventually(application, || Ok(secure()?.status < 500)))
-            .unwrap();
-        assert_eq!(
-            location(&lab.outside(plain).unwrap()),
-            format!("https://{HOST}/a?b")
-        );
+        lab.outside(|| eventually(application, || Ok(secure()?.status < 500))).unwrap();
+        assert_eq!(location(&lab.outside(plain).unwrap()), format!("https://{HOST}/a?b"));
         Some(Self { lab, site })
     }
 
     #[track_caller]
     fn send(&self, call: &str, headers: &[&str], body: &[u8], status: u16) -> Response {
         let node = self.lab.node(0).address();
-        let response = self
-            .lab
-            .outside(|| self.site.upload(node, call, headers, body))
-            .unwrap();
-        assert_eq!(
-            response.status,
-            status,
-            "{call}: {}\n{}",
-            response.head,
-            response.text()
-        );
+        let response = self.lab.outside(|| self.site.upload(node, call, headers, body)).unwrap();
+        assert_eq!(response.status, status, "{call}: {}\n{}", response.head, response.text());
         response
     }
 
@@ -70,12 +53,8 @@ impl Visit {
         let visitor = self.lab.outside_addresses()[0].to_string();
         wait_for("the visitor in the log", || {
             let log =
-                self.lab
-                    .node(0)
-                    .ctl(&["exec", "app", "sh", "-c", &format!("cat {files}")])?;
-            let is_logged = log
-                .lines()
-                .any(|line| line.contains(&visitor) && line.contains(text));
+                self.lab.node(0).ctl(&["exec", "app", "sh", "-c", &format!("cat {files}")])?;
+            let is_logged = log.lines().any(|line| line.contains(&visitor) && line.contains(text));
             Ok(is_logged.then_some(()).ok_or(log))
         })
         .unwrap();
@@ -99,13 +78,7 @@ fn cookies(response: &Response) -> String {
 
 /// A ZIP archive without files, and with a comment of 60,000 bytes.
 fn archive() -> Vec<u8> {
-    [
-        &b"PK\x05\x06"[..],
-        &[0; 16],
-        &60_000_u16.to_le_bytes(),
-        &vec![b'x'; 60_000],
-    ]
-    .concat()
+    [&b"PK\x05\x06"[..], &[0; 16], &60_000_u16.to_le_bytes(), &vec![b'x'; 60_000]].concat()
 }
 
 #[test]
@@ -116,15 +89,10 @@ fn dokuwiki_works_behind_a_route() {
     let form = ["Content-Type: application/x-www-form-urlencoded"];
     visit.send("POST /doku.php?do=login", &form, b"u=admin&p=wrong", 403);
     let login = visit.send("POST /doku.php?do=login", &form, b"u=admin&p=secret", 302);
-    assert_eq!(
-        location(&login),
-        format!("https://{HOST}/doku.php?id=start")
-    );
+    assert_eq!(location(&login), format!("https://{HOST}/doku.php?id=start"));
 
     let session = cookies(&login);
-    let page = visit
-        .send("GET /doku.php?id=start", &[&session], b"", 200)
-        .text();
+    let page = visit.send("GET /doku.php?id=start", &[&session], b"", 200).text();
     let token = &page.split_once("sectok=").unwrap().1[..32];
     let upload = format!("POST /lib/exe/ajax.php?call=mediaupload&qqfile=a.zip&sectok={token}");
     let headers = [&session, "Content-Type: application/octet-stream"];
@@ -145,12 +113,7 @@ fn tomcat_works_behind_a_route() {
     let session = cookies(&visit.send("GET /manager/html", &[LOGIN], b"", 200));
     visit.send("GET /manager/html", &[LOGIN, &session], b"", 200);
 
-    let deployed = visit.send(
-        "PUT /manager/text/deploy?path=/shop",
-        &[LOGIN],
-        &archive(),
-        200,
-    );
+    let deployed = visit.send("PUT /manager/text/deploy?path=/shop", &[LOGIN], &archive(), 200);
     assert!(deployed.text().starts_with("OK"), "{}", deployed.text());
     visit.wait_logged("/var/log/tomcat10/*.txt", "path=/shop");
 }
@@ -161,11 +124,7 @@ fn radicale_works_behind_a_route() {
         return;
     };
     let redirect = visit.send("GET /", &[], b"", 302);
-    assert!(
-        !location(&redirect).starts_with("http:"),
-        "{}",
-        redirect.head
-    );
+    assert!(!location(&redirect).starts_with("http:"), "{}", redirect.head);
     visit.send("PROPFIND /admin/", &[], b"", 401);
     visit.send("PROPFIND /admin/", &[LOGIN, "Depth: 1"], b"", 207);
     visit.send("MKCALENDAR /admin/work/", &[LOGIN], b"", 201);

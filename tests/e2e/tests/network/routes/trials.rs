@@ -15,13 +15,9 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     let Some(lab) = swarm(1, 2) else { return };
     let (manager, site, nodes) = (lab.node(0), Site::http("service"), addresses(&lab));
     manager.run(ON_ALL_NODES);
-    manager.run(&format!(
-        "{CREATE} --name web {PLAIN} --update-match header:X-Beta=1 web:1"
-    ));
+    manager.run(&format!("{CREATE} --name web {PLAIN} --update-match header:X-Beta=1 web:1"));
     let is_new = |node: usize, header: &str| {
-        lab.outside(|| site.get(nodes[node % 3], "/", &[header]))
-            .unwrap()
-            .contains("version 2")
+        lab.outside(|| site.get(nodes[node % 3], "/", &[header])).unwrap().contains("version 2")
     };
     let wait_new =
         |header| eventually(header, || Ok((0..3).all(|node| is_new(node, header)))).unwrap();
@@ -33,11 +29,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
         ));
         let tasks = manager.run("service ps --filter desired-state=running web");
         let candidate = tasks.lines().find(|it| it.contains("candidate")).unwrap();
-        wait_output(
-            manager,
-            &format!("service logs --tail 1 {}", &candidate[..12]),
-            "GET /whoami",
-        );
+        wait_output(manager, &format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
     }
     manager.run("service promote web");
     wait_new("X-Beta: 1");
@@ -49,19 +41,10 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     wait_new("Cookie: swarm-trial=9");
     let visitors: Vec<_> = (0..short_or_long(300, 1000))
         .map(|number| {
-            let response = lab
-                .outside(|| site.request(nodes[number % 3], "GET /", &[]))
-                .unwrap();
-            let cookie = response
-                .head
-                .split([' ', ';'])
-                .find(|it| it.starts_with("swarm-trial="))
-                .unwrap();
-            (
-                number,
-                format!("Cookie: {cookie}"),
-                response.text().contains("version 2"),
-            )
+            let response = lab.outside(|| site.request(nodes[number % 3], "GET /", &[])).unwrap();
+            let cookie =
+                response.head.split([' ', ';']).find(|it| it.starts_with("swarm-trial=")).unwrap();
+            (number, format!("Cookie: {cookie}"), response.text().contains("version 2"))
         })
         .collect();
     for (number, cookie, was_new) in &visitors {
@@ -69,9 +52,8 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     }
     manager.run("service promote web");
     wait_new("Cookie: swarm-trial=49");
-    let moves = visitors
-        .iter()
-        .map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)));
+    let moves =
+        visitors.iter().map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)));
     assert_eq!(
         moves.collect::<BTreeSet<_>>(),
         [(false, false), (false, true), (true, true)].into()
@@ -82,9 +64,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
 fn only_errors_above_the_stable_rate_roll_back() {
     let Some(lab) = swarm(1, 0) else { return };
     let (manager, port) = (lab.node(0), [SocketAddr::new(lab.node(0).address(), 80)]);
-    manager.run(&format!(
-        "{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"
-    ));
+    manager.run(&format!("{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"));
     let trial = "service update -d --update-steps 50%:1s --update-max-error-rate 2%";
     manager.run(&format!("{trial} --env-add FAULT=error web"));
     wait_output(manager, INSPECT, "waiting for 100 requests");
@@ -111,10 +91,7 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
     wait_responses(&load);
     load.stop().unwrap();
     manager.run("service update -q --env-add FAULT=error --update-steps 50% web");
-    eventually("the end of the shadow", || {
-        Ok(manager.pids_of("web")?.len() == 2)
-    })
-    .unwrap();
+    eventually("the end of the shadow", || Ok(manager.pids_of("web")?.len() == 2)).unwrap();
     for _ in 0..100 {
         let response = lab.outside(|| {
             Site::http("service").request(manager.address(), "GET /", &["Cookie: swarm-trial=0"])
@@ -128,9 +105,8 @@ fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
 fn replicas_follow_the_requests() {
     let Some(lab) = swarm(1, 1) else { return };
     lab.node(0).run(ON_ALL_NODES);
-    lab.node(0).run(&format!(
-        "{CREATE} --name web {PLAIN} --autoscale max=3,rps=5,cooldown=0s web:1"
-    ));
+    lab.node(0)
+        .run(&format!("{CREATE} --name web {PLAIN} --autoscale max=3,rps=5,cooldown=0s web:1"));
     let load = start_load(&lab, 2);
     wait_output(lab.node(0), "route ls", "3/3");
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
@@ -139,9 +115,8 @@ fn replicas_follow_the_requests() {
 
 #[test]
 fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
-    let Some(lab) = (Authority::is_installed() && Browser::is_installed())
-        .then(|| swarm(1, 0))
-        .flatten()
+    let Some(lab) =
+        (Authority::is_installed() && Browser::is_installed()).then(|| swarm(1, 0)).flatten()
     else {
         return;
     };
@@ -149,22 +124,14 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
     let authority = Authority::start(&lab, &hosts, manager.address()).unwrap();
     manager.run(&authority.consent);
     for (name, host) in ["web", "chat"].into_iter().zip(hosts) {
-        manager.run(&format!(
-            "{CREATE} --name {name} --route {host},port=8080 web:1"
-        ));
-        Site::https(host, &authority.root)
-            .unwrap()
-            .wait(&lab, [0])
-            .unwrap();
+        manager.run(&format!("{CREATE} --name {name} --route {host},port=8080 web:1"));
+        Site::https(host, &authority.root).unwrap().wait(&lab, [0]).unwrap();
     }
     let browser = Browser::start(&lab, Some(&authority.root)).unwrap();
     let evaluate = |expression: &str| browser.evaluate(expression).unwrap();
     browser.open("http://web.example.com/").unwrap();
     assert!(browser.text().unwrap().contains("version 1"));
-    assert_eq!(
-        evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol"),
-        "h2"
-    );
+    assert_eq!(evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol"), "h2");
 
     evaluate(
         "new Promise(done => (chat = new WebSocket('wss://chat.example.com')).onopen = () => done())",
@@ -183,11 +150,7 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
         let page = wait_for(version, || {
             browser.devtools("Network.clearBrowserCookies", &serde_json::json!({}))?;
             let page = evaluate(visit).to_string();
-            Ok(if page.contains(version) {
-                Ok(page)
-            } else {
-                Err(page)
-            })
+            Ok(if page.contains(version) { Ok(page) } else { Err(page) })
         })
         .unwrap();
         for _ in 0..12 {
@@ -207,16 +170,10 @@ fn update_that_changes_the_port_of_a_route_loses_no_request() {
     let load = start_load(&lab, 1);
     let route = "--route-add service,port=8081,tls=off";
     for change in ["--env-add PORT=8081", route] {
-        let error = manager
-            .try_run(&format!("service update {change} web"))
-            .unwrap_err();
+        let error = manager.try_run(&format!("service update {change} web")).unwrap_err();
         assert!(error.to_string().contains("rolled back"), "{error}");
     }
-    assert!(
-        manager
-            .run("service ps --no-trunc web")
-            .contains("listens on port 8081/tcp after 2s")
-    );
+    assert!(manager.run("service ps --no-trunc web").contains("listens on port 8081/tcp after 2s"));
     manager.run(&format!(
         "service update -q --env-add PORT=8081 --env-add START_SECONDS=1 --update-listen-timeout 1m {route} web"
     ));

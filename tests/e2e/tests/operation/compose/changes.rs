@@ -59,15 +59,9 @@ impl User<'_> {
 pub(super) fn check(node: &Node, directory: &Path) {
     let archive = directory.join("box.tar");
     std::fs::write(&archive, harness::busybox::archive(&[]).unwrap()).unwrap();
-    let changes = [
-        "--change",
-        "CMD [\"sleep\", \"999\"]",
-        "--change",
-        "VOLUME /own",
-    ];
+    let changes = ["--change", "CMD [\"sleep\", \"999\"]", "--change", "VOLUME /own"];
     let archive = archive.to_str().unwrap();
-    node.ctl(&[&["image", "import"], &changes[..], &[archive, "box:1"]].concat())
-        .unwrap();
+    node.ctl(&[&["image", "import"], &changes[..], &[archive, "box:1"]].concat()).unwrap();
     let user = User { node, directory };
     up_keeps_what_it_cannot_replace(&user);
     up_keeps_data_and_drops_mounts(&user);
@@ -114,11 +108,8 @@ networks: {{gone: {{external: true}}}}"
 fn up_keeps_data_and_drops_mounts(user: &User) {
     std::fs::write(user.directory.join("dump"), "rows\n").unwrap();
     let dump = std::fs::File::open(user.directory.join("dump")).unwrap();
-    let mut restore = super::command(
-        user.node,
-        user.directory,
-        "exec -T db busybox tee /data/f /own/f",
-    );
+    let mut restore =
+        super::command(user.node, user.directory, "exec -T db busybox tee /data/f /own/f");
     assert_eq!(restore.stdin(dump).output().unwrap().stdout, b"rows\n");
     user.write("\n  db: {<<: *box, volumes: [/data, 'named:/named:ro']}\nvolumes: {named: }");
     user.succeeds("up -d");
@@ -134,9 +125,7 @@ fn up_recovers_from_an_interruption(user: &User) {
     user.ctl("container rename app-db-1 app-db-1.replaced");
     user.ctl("stop app-db-1.replaced");
     let labels = "-l com.docker.compose.project=app -l com.docker.compose.service=db";
-    user.ctl(&format!(
-        "create --name app-db-1.replacement {labels} busybox:1"
-    ));
+    user.ctl(&format!("create --name app-db-1.replacement {labels} busybox:1"));
     user.succeeds("up -d");
     assert_eq!(user.states(), before);
     user.clear();
@@ -147,9 +136,7 @@ fn containers_without_data_return_after_a_failure(user: &User) {
     let plain = "<<: *box, image: 'busybox:1', entrypoint: [/bin/busybox, sleep, '999']";
     let typo = "<<: *box, image: 'busybox:1', entrypoint: /typo";
     let sidecar = "network_mode: 'service:vpn'";
-    user.write(&format!(
-        "\n  vpn: {{{plain}}}\n  web: {{{plain}, {sidecar}}}"
-    ));
+    user.write(&format!("\n  vpn: {{{plain}}}\n  web: {{{plain}, {sidecar}}}"));
     user.succeeds("up -d");
     let before = user.states();
     for services in [
@@ -190,16 +177,10 @@ fn up_completes_its_step_despite_signals_and_other_commands(user: &User) {
     let job = "job: {<<: *box, network_mode: none, profiles: [jobs]}";
     user.write(&format!("\n  web: {{<<: *box, {slow}}}\n  {job}"));
     user.succeeds("up -d");
-    user.write(&format!(
-        "\n  web: {{<<: *box, environment: [A=new]}}\n  {job}"
-    ));
+    user.write(&format!("\n  web: {{<<: *box, environment: [A=new]}}\n  {job}"));
     let start = |words| {
         let mut command = super::command(user.node, user.directory, words);
-        command
-            .stdin(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap()
+        command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let mut up = start("up -d");
     eventually("the stop", || Ok(user.names().contains(".replaced"))).unwrap();
@@ -286,16 +267,9 @@ volumes: {{cache: , letters: , left: , db: {db}}}"
 
     let before = user.states();
     user.succeeds("run --rm web true");
-    assert_eq!(
-        (user.states(), user.ctl("volume ls -q")),
-        (before, all.clone()),
-        "run --rm"
-    );
+    assert_eq!((user.states(), user.ctl("volume ls -q")), (before, all.clone()), "run --rm");
 
-    assert!(
-        user.succeeds("down")
-            .contains("app-gone-1 belongs to no service")
-    );
+    assert!(user.succeeds("down").contains("app-gone-1 belongs to no service"));
     assert_eq!(user.names(), "app-archive-1 app-gone-1 foreign", "down");
     assert_eq!(user.ctl("volume ls -q"), all, "down");
     // It needs its network and its config.
@@ -305,43 +279,25 @@ volumes: {{cache: , letters: , left: , db: {db}}}"
     assert_eq!(named(), "app_db app_left app_letters", "down --volumes");
     let all = user.ctl("volume ls -q");
     user.succeeds("down --volumes --remove-orphans");
-    assert_eq!(
-        user.names(),
-        "app-archive-1 foreign",
-        "down --remove-orphans"
-    );
+    assert_eq!(user.names(), "app-archive-1 foreign", "down --remove-orphans");
     assert_eq!(user.ctl("volume ls -q"), all, "down --remove-orphans");
 
     write(gone, "{}");
     user.succeeds("up -d");
-    write(
-        "renamed: {<<: *box, image: 'box:typo', pull_policy: never}",
-        "{}",
-    );
+    write("renamed: {<<: *box, image: 'box:typo', pull_policy: never}", "{}");
     user.fails("up -d --remove-orphans");
-    assert_eq!(
-        user.names(),
-        "app-archive-1 app-gone-1 foreign",
-        "a failed up"
-    );
+    assert_eq!(user.names(), "app-archive-1 app-gone-1 foreign", "a failed up");
     write("renamed: {<<: *box, container_name: app-gone-1}", "{}");
     user.succeeds("up -d --remove-orphans");
     user.succeeds("exec renamed true");
-    assert_eq!(
-        user.names(),
-        "app-archive-1 app-gone-1 foreign",
-        "up --remove-orphans"
-    );
+    assert_eq!(user.names(), "app-archive-1 app-gone-1 foreign", "up --remove-orphans");
 
     user.write(" invalid");
     user.fails("-p app down --volumes");
     assert_eq!(named(), "app_db app_left app_letters", "invalid files");
     std::fs::remove_file(user.directory.join("compose.yaml")).unwrap();
     user.succeeds("-p app down --volumes");
-    assert_eq!(
-        (user.names(), named()),
-        ("foreign".to_owned(), String::new())
-    );
+    assert_eq!((user.names(), named()), ("foreign".to_owned(), String::new()));
     user.ctl("rm foreign");
 }
 

@@ -62,18 +62,9 @@ fn lists_describe_the_application(user: &User) {
     assert_eq!(user.succeeds("ps --services"), "db\nweb\n");
     assert_eq!(user.succeeds("ps --format {{.Service}} web"), "web\n");
     assert_eq!(user.succeeds("port web 80"), "127.0.0.1:8081\n");
-    assert_eq!(
-        user.succeeds("ls --format {{.Name}}:{{.Status}}"),
-        "app:running(3)\n"
-    );
-    assert_eq!(
-        user.succeeds("images --format {{.Repository}} web"),
-        "box\n"
-    );
-    assert!(
-        user.ctl("inspect --format {{.Config.ExposedPorts}} app-web-1")
-            .contains("80/tcp")
-    );
+    assert_eq!(user.succeeds("ls --format {{.Name}}:{{.Status}}"), "app:running(3)\n");
+    assert_eq!(user.succeeds("images --format {{.Repository}} web"), "box\n");
+    assert!(user.ctl("inspect --format {{.Config.ExposedPorts}} app-web-1").contains("80/tcp"));
     assert!(user.succeeds("top web").contains("sleep 999"));
 }
 
@@ -89,10 +80,7 @@ fn services_stop_and_start(user: &User) {
 fn partial_deletions_keep_other_services(user: &User) {
     user.succeeds("rm --force --volumes");
     assert_eq!(running(user), "app-db-1 app-db-2 app-web-1");
-    assert!(
-        user.succeeds("down --volumes web")
-            .contains("Volume app_data remains")
-    );
+    assert!(user.succeeds("down --volumes web").contains("Volume app_data remains"));
     assert_eq!(user.names(), "app-db-1 app-db-2");
     user.succeeds("rm --force --stop --volumes db");
     assert_eq!(user.names(), "");

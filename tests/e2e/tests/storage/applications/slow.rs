@@ -22,8 +22,7 @@ fn create_services(lab: &Lab) {
     let password = lab.dir().join("database-password");
     std::fs::write(&password, "correct horse").unwrap();
     let password = password.display();
-    lab.node(0)
-        .run(&format!("secret create database-password {password}"));
+    lab.node(0).run(&format!("secret create database-password {password}"));
     lab.node(0).run("network create --driver overlay back");
     let services = [
         "--name redis --publish 6379:6379 --constraint node.role==worker",
@@ -35,8 +34,7 @@ fn create_services(lab: &Lab) {
     for options in services {
         let name = options.split(' ').nth(1).unwrap();
         let create = "service create --detach --network back";
-        lab.node(0)
-            .run(&format!("{create} {options} {HOST}/{name}:1"));
+        lab.node(0).run(&format!("{create} {options} {HOST}/{name}:1"));
     }
 }
 
@@ -58,11 +56,7 @@ fn use_applications(lab: &Lab, node: &Node) {
     wait_for("Redis", || {
         let responses = redis(lab, address, &["PING", "SET color blue", "GET color"])?;
         let is_right = responses == ["+PONG", "+OK", "$4", "blue"];
-        Ok(if is_right {
-            Ok(())
-        } else {
-            Err(format!("{responses:?}"))
-        })
+        Ok(if is_right { Ok(()) } else { Err(format!("{responses:?}")) })
     })
     .unwrap();
     // nginx forwards this request to the Python application, which uses Redis and PostgreSQL.
@@ -79,9 +73,7 @@ fn wait_moved(lab: &Lab, node: &Node) {
     let list = "service ps --filter desired-state=running --format {{.Node}}:{{.CurrentState}}";
     let expected = format!("{}:Running", node.name());
     wait_for(&expected, || {
-        let tasks = lab
-            .node(0)
-            .run(&format!("{list} {}", APPLICATIONS.join(" ")));
+        let tasks = lab.node(0).run(&format!("{list} {}", APPLICATIONS.join(" ")));
         let here = tasks.lines().filter(|task| task.starts_with(&expected));
         Ok(if (here.count(), tasks.lines().count()) == (TASKS, TASKS) {
             Ok(())

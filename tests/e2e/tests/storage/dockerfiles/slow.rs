@@ -54,26 +54,14 @@ impl Swarm {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("projects");
         let dir = tempfile::tempdir_in(self.lab.dir()).unwrap();
         let context = dir.path().join("context");
-        run(Command::new("cp")
-            .arg("-r")
-            .args([&project.join(language), &context]))
-        .unwrap();
+        run(Command::new("cp").arg("-r").args([&project.join(language), &context])).unwrap();
         let metadata = dir.path().join("metadata.json");
-        let files = format!(
-            "--metadata-file {} {}",
-            metadata.display(),
-            context.display()
-        );
+        let files = format!("--metadata-file {} {}", metadata.display(), context.display());
         let epoch = "--build-arg SOURCE_DATE_EPOCH=1700000000";
-        node.run(&format!(
-            "build -t {language}-shop:1 {epoch} {options} {files}"
-        ));
+        node.run(&format!("build -t {language}-shop:1 {epoch} {options} {files}"));
         let metadata = std::fs::read(metadata).unwrap();
         let metadata: serde_json::Value = serde_json::from_slice(&metadata).unwrap();
-        metadata["containerimage.digest"]
-            .as_str()
-            .unwrap()
-            .to_owned()
+        metadata["containerimage.digest"].as_str().unwrap().to_owned()
     }
 
     /// Runs the image on both nodes.
@@ -151,23 +139,13 @@ fn python_with_a_package_from_a_server() {
     swarm.build(1, &format!("--target wheels --output {}", wheels.display()));
     let wheel = std::fs::read(wheels.join(name)).unwrap();
     let [address, _] = lab.outside_addresses();
-    let listener = lab
-        .outside(|| Ok(TcpListener::bind((address, 0))?))
-        .unwrap();
+    let listener = lab.outside(|| Ok(TcpListener::bind((address, 0))?)).unwrap();
     let url = format!("http://{}/{name}", listener.local_addr().unwrap());
     let server = std::thread::spawn(move || -> Result<()> {
         let (mut client, _) = listener.accept()?;
         let mut head = BufReader::new(&client).lines();
-        while head
-            .next()
-            .transpose()?
-            .is_some_and(|line| !line.is_empty())
-        {}
-        write!(
-            client,
-            "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n",
-            wheel.len()
-        )?;
+        while head.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
+        write!(client, "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n", wheel.len())?;
         Ok(client.write_all(&wheel)?)
     });
     swarm.build(0, &format!("--build-arg GREETING={url}"));

@@ -49,9 +49,7 @@ fn backup_restores_built_images_and_lost_ones_are_named() {
 
     let new = restore(&mut lab, &format!("--no-images {arguments}"));
     let error = wait_for("the image to be reported as lost", || {
-        let tasks = lab
-            .node(new)
-            .try_run("service ps --no-trunc --format {{.Error}} web")?;
+        let tasks = lab.node(new).try_run("service ps --no-trunc --format {{.Error}} web")?;
         let is_reported = tasks.contains("no node can provide image localhost/web:1");
         Ok(if is_reported { Ok(tasks) } else { Err(tasks) })
     })
@@ -125,9 +123,7 @@ fn copy_continues_after_a_kill_of_each_party() {
         let id = load_large(&lab, source, &name);
         let leader = leader(&lab);
         let (leader, target) = (lab.node(leader), lab.node((leader + 1) % 3));
-        leader.run(&format!(
-            "service create --detach --name {party} --replicas 0 {name}"
-        ));
+        leader.run(&format!("service create --detach --name {party} --replicas 0 {name}"));
         eventually("the start of the copy", || Ok(is_receiving(target))).unwrap();
         signal(target, STOP);
         assert_eq!(entries(target, "layers"), earlier, "the copy has ended");
@@ -152,10 +148,7 @@ fn copy_continues_after_a_kill_of_each_party() {
 
 #[test]
 fn full_disk_fails_the_commands_that_need_a_copy() {
-    let host = HostOptions {
-        state_disk_mib: Some(256),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
     let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
         return;
     };
@@ -204,9 +197,7 @@ fn signatures_and_images_without_a_name_survive_their_node() {
 
     lab.node_mut(1).power_off();
     let manager = lab.node(0);
-    manager.run(&format!(
-        "update --trusted-key localhost/web={keys}/cosign.pub"
-    ));
+    manager.run(&format!("update --trusted-key localhost/web={keys}/cosign.pub"));
     manager.run("service scale --detach old=1");
     wait_version(&lab, "1");
     manager.run("service rm old");

@@ -47,18 +47,13 @@ fn docker_manages_plugins_and_readers_only_see_them() {
 
     let [reader, operator] = ["reader", "operator"].map(|role| client(node, &docker, role));
     for (client, sees_settings) in [(&reader, false), (&operator, true)] {
-        let shown = docker
-            .sh(&format!("{client} plugin inspect {name}"))
-            .unwrap();
+        let shown = docker.sh(&format!("{client} plugin inspect {name}")).unwrap();
         assert_eq!(shown.contains("hunter2"), sees_settings, "{shown}");
     }
     for command in ["install --alias other", "enable", "disable", "rm -f"] {
         refuses(&format!("{reader} plugin {command} {name}"), "may not call");
     }
-    refuses(
-        &format!("{reader} plugin set {name} TOKEN=1"),
-        "may not call",
-    );
+    refuses(&format!("{reader} plugin set {name} TOKEN=1"), "may not call");
     let script = format!(
         "id=$(docker plugin ls -q); docker plugin disable $id; docker plugin set $id TOKEN=2
          docker plugin enable $id; docker inspect -f '{{{{.Settings.Env}}}}' $id | grep TOKEN=2
@@ -73,9 +68,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
 /// The start of a command of a remote client with this role.
 fn client(node: &Node, docker: &Docker, role: &str) -> String {
     let dir = docker.dir().join(role).display().to_string();
-    node.run(&format!(
-        "client create {role} --role {role} --docker-certs {dir}"
-    ));
+    node.run(&format!("client create {role} --role {role} --docker-certs {dir}"));
     let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
     format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir} docker")
 }
@@ -115,10 +108,7 @@ fn service_uses_the_plugin_of_another_node() {
 
     lab.node(0).run("service rm web");
     let worker = lab.node(1);
-    eventually("an unused volume", || {
-        Ok(worker.try_run("volume rm media").is_ok())
-    })
-    .unwrap();
+    eventually("an unused volume", || Ok(worker.try_run("volume rm media").is_ok())).unwrap();
     worker.run("leave");
     assert_eq!(worker.run("plugin ls --format {{.Enabled}}"), "true\n");
 }
@@ -132,10 +122,7 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     let install = "plugin install --grant-all-permissions --disable --alias nas";
     let name = publisher.name("team/rclone");
     // After the configuration, twice, and the first layer.
-    publisher
-        .registry
-        .inner()
-        .add_fault("status=404 on=blob skip=3");
+    publisher.registry.inner().add_fault("status=404 on=blob skip=3");
     node.refuses(&format!("{install} {name}"), "not found");
     assert!(!has_leftovers(node));
     publisher.registry.inner().clear_faults();
@@ -151,10 +138,7 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     std::fs::rename(remote, &away).unwrap();
     node.signal(node.pids_of("rclone").unwrap()[0], 9).unwrap();
     let error = || node.run("plugin ls --no-trunc --format {{.Error}}");
-    eventually("the missing path", || {
-        Ok(error().contains(remote.to_str().unwrap()))
-    })
-    .unwrap();
+    eventually("the missing path", || Ok(error().contains(remote.to_str().unwrap()))).unwrap();
     std::fs::rename(away, remote).unwrap();
     // It waits for the next start.
     node.run("volume create -d nas -o remote=/remote media");
@@ -181,17 +165,11 @@ fn only_the_answer_yes_grants_privileges() {
     let (node, name) = (lab.node(0), publisher.name("team/rclone"));
     let ctl = node.ctl_command(&["plugin", "install", &name]);
     let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
-    let install = words
-        .map(|word| word.to_string_lossy())
-        .collect::<Vec<_>>()
-        .join(" ");
+    let install = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     for (answer, code, list) in [("\n", 1, ""), ("y\n", 0, "true\n")] {
         let mut terminal = Command::new("script");
         let asked = Finished::run(terminal.args(["-qec", &install, "/dev/null"]), answer);
-        assert!(
-            asked.code == code && asked.output.contains("[y/N]"),
-            "{asked:?}"
-        );
+        assert!(asked.code == code && asked.output.contains("[y/N]"), "{asked:?}");
         assert_eq!(node.run("plugin ls --format {{.Enabled}}"), list);
     }
 }

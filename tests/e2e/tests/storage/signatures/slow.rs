@@ -14,20 +14,11 @@ fn install(version: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("cosign-{version}"));
     let program = dir.join("bin/cosign");
     let mut create = Command::new("micromamba");
-    create.args([
-        "create",
-        "--quiet",
-        "--yes",
-        "--channel",
-        "conda-forge",
-        "--prefix",
-    ]);
+    create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
     if !program.exists()
         && let Err(error) = run(create.arg(&dir).arg(format!("cosign={version}")))
     {
-        missing(&format!(
-            "cannot install cosign {version} with micromamba: {error:#}"
-        ));
+        missing(&format!("cannot install cosign {version} with micromamba: {error:#}"));
         return None;
     }
     Some(program)
@@ -37,10 +28,7 @@ fn install(version: &str) -> Option<PathBuf> {
 fn cosign(lab: &Lab, program: &Path, line: &str) -> Result<String> {
     let mut cosign = Command::new(program);
     cosign.args(line.split_whitespace()).current_dir(lab.dir());
-    cosign
-        .env_clear()
-        .env("HOME", lab.dir())
-        .env("COSIGN_PASSWORD", "secret");
+    cosign.env_clear().env("HOME", lab.dir()).env("COSIGN_PASSWORD", "secret");
     // Instead of the public service for the roots of trust.
     cosign.env("TUF_MIRROR", format!("file://{}", lab.dir().display()));
     lab.outside(|| run(&mut cosign))

@@ -29,13 +29,8 @@ pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
         "GraphDriver",
         "Containers",
     ];
-    for (kind, file) in [
-        ("container", "containers.json"),
-        ("network", "bridges.json"),
-    ] {
-        stored
-            .compare_without(worker, kind, file, &of_a_run)
-            .unwrap();
+    for (kind, file) in [("container", "containers.json"), ("network", "bridges.json")] {
+        stored.compare_without(worker, kind, file, &of_a_run).unwrap();
     }
     let address = "inspect --format {{.NetworkSettings.Networks.bridge1.IPAddress}} always";
     assert_eq!(ctl(address), "10.80.0.7\n");
@@ -84,10 +79,7 @@ pub(super) fn build_cache_is_used(stored: &Stored, manager: usize) {
 
 pub(super) fn events_remain(stored: &Stored, manager: usize) {
     let all = "events --since 2020-01-01T00:00:00Z --until 0s --format json";
-    for (file, filter) in [
-        ("events.jsonl", ""),
-        ("audit.jsonl", " --filter type=audit"),
-    ] {
+    for (file, filter) in [("events.jsonl", ""), ("audit.jsonl", " --filter type=audit")] {
         let parse = |line: &str| serde_json::from_str::<Value>(line).unwrap();
         let old: Vec<Value> = stored.expected_text(file).lines().map(parse).collect();
         let found = stored.ctl(manager, &format!("{all}{filter}")).unwrap();

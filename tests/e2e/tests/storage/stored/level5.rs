@@ -27,9 +27,7 @@ pub(super) fn moved_volume_is_used(stored: &Stored, manager: usize) {
     let volumes = ctl("volume ls -q");
     assert!(volumes.contains("moved.moved-"), "{volumes}");
     let options = "--publish 8087:8080 --mount source=moved,target=/data --stop-grace-period 0s";
-    ctl(&format!(
-        "service create -q --name reader --no-resolve-image {options} {IMAGE}"
-    ));
+    ctl(&format!("service create -q --name reader --no-resolve-image {options} {IMAGE}"));
     stored.wait_for_response(1, 8087, "image-file\nvolume moved\n");
     ctl("service rm reader");
 }

@@ -30,9 +30,7 @@ impl<'a> Writer<'a> {
         let create = "service create --name writer --restart-delay 0s --stop-grace-period 10m \
                       --constraint node.role==worker --volume rows:/rows --volume wal:/wal \
                       busybox:1 /bin/busybox sh -c";
-        lab.node(0)
-            .ctl(&[words(create), vec![SCRIPT]].concat())
-            .unwrap();
+        lab.node(0).ctl(&[words(create), vec![SCRIPT]].concat()).unwrap();
         let writer = Self { lab };
         for volume in VOLUMES {
             wait_for_holder(lab, volume, writer.nodes().0);
@@ -44,10 +42,7 @@ impl<'a> Writer<'a> {
     fn nodes(&self) -> (&'a Node, &'a Node) {
         let (lab, home) = (self.lab, node_of(self.lab, "writer"));
         let last = lab.nodes().len() - 1;
-        (
-            lab.node(home),
-            lab.node(if home == last { last - 1 } else { last }),
-        )
+        (lab.node(home), lab.node(if home == last { last - 1 } else { last }))
     }
 
     /// Checks that the task continues on the target exactly what it has written on the source. Removes the old copies.
@@ -55,9 +50,7 @@ impl<'a> Writer<'a> {
         for volume in VOLUMES {
             let old = wait_for("the old copy", || {
                 let names = source.try_run("volume ls --quiet")?;
-                let old = names
-                    .lines()
-                    .find(|name| name.starts_with(&format!("{volume}.moved-")));
+                let old = names.lines().find(|name| name.starts_with(&format!("{volume}.moved-")));
                 Ok(old.map(str::to_owned).ok_or_else(|| names.clone()))
             })
             .unwrap();
@@ -68,10 +61,7 @@ impl<'a> Writer<'a> {
                 Ok((now.len() > before.len()).then_some(now).ok_or(progress))
             })
             .unwrap();
-            assert!(
-                now.starts_with(&before),
-                "{volume}: {before:?} became {now:?}"
-            );
+            assert!(now.starts_with(&before), "{volume}: {before:?} became {now:?}");
             assert!(!file(source, volume, "log").exists(), "{volume}");
             wait_for("the removal of the old copy", || {
                 Ok(Ok(source.try_run(&format!("volume rm {old}"))?))
@@ -94,8 +84,7 @@ fn wait_for_holder(lab: &Lab, volume: &str, node: &Node) {
 }
 
 fn file(node: &Node, volume: &str, name: &str) -> PathBuf {
-    node.state_dir()
-        .join(format!("volumes/{volume}/data/{name}"))
+    node.state_dir().join(format!("volumes/{volume}/data/{name}"))
 }
 
 pub(super) fn task_follows_both_of_its_volumes(writer: &Writer<'_>) {
@@ -103,10 +92,7 @@ pub(super) fn task_follows_both_of_its_volumes(writer: &Writer<'_>) {
     let to = |node: &Node| format!("volume move rows --to {}", node.name());
     manager.refuses(&to(source), "is already on node");
     manager.refuses(&to(manager), "service writer cannot run on node");
-    assert_eq!(
-        manager.run(&to(target)).lines().collect::<Vec<_>>(),
-        VOLUMES
-    );
+    assert_eq!(manager.run(&to(target)).lines().collect::<Vec<_>>(), VOLUMES);
     writer.assert_moved(source, target);
 }
 
@@ -121,10 +107,7 @@ fn assert_state(node: &Node, expected: &str) {
 /// An export of `rows`, and its first bytes.
 fn stalled_export(node: &Node) -> (std::process::Child, Vec<u8>) {
     let mut command = node.ctl_command(&words("volume export rows --output -"));
-    let mut client = command
-        .stdout(std::process::Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut client = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let mut start = vec![0; 512];
     std::io::Read::read_exact(client.stdout.as_mut().unwrap(), &mut start).unwrap();
     (client, start)
@@ -150,10 +133,8 @@ pub(super) fn pause_ends_by_itself(writer: &Writer<'_>) {
         assert!(report.contains("paused for its export"), "{report}");
         let paused = std::fs::read(file(node, "rows", "log")).unwrap();
         node.signal(daemon, signal).unwrap();
-        eventually("the next write", || {
-            Ok(std::fs::read(file(node, "rows", "log"))? != paused)
-        })
-        .unwrap();
+        eventually("the next write", || Ok(std::fs::read(file(node, "rows", "log"))? != paused))
+            .unwrap();
         node.signal(daemon, SIGCONT).unwrap();
         assert!(!client.wait_with_output().unwrap().status.success());
     }
@@ -174,16 +155,10 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
     };
     for has_copy in [true, false].repeat(3) {
         let obstacle = (!has_copy).then(|| prevent_copies(node));
-        node.run(&format!(
-            "volume export counts --output {}",
-            archive.display()
-        ));
+        node.run(&format!("volume export counts --output {}", archive.display()));
         let (first, last) = (lines("*first"), lines("*last"));
         assert!((last..=last + 1).contains(&first), "{first} and {last}");
-        obstacle
-            .into_iter()
-            .try_for_each(std::fs::remove_file)
-            .unwrap();
+        obstacle.into_iter().try_for_each(std::fs::remove_file).unwrap();
     }
     node.run("rm -f counter");
     node.run("volume rm counts");
@@ -210,10 +185,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     let (mut client, mut archive) = stalled_export(node);
     let paused = std::fs::read(file(node, "rows", "log")).unwrap();
     assert_state(node, "paused");
-    node.refuses(
-        "exec writer.1 /bin/busybox true",
-        "is paused for the export",
-    );
+    node.refuses("exec writer.1 /bin/busybox true", "is paused for the export");
     std::io::copy(client.stdout.as_mut().unwrap(), &mut archive).unwrap();
     assert!(client.wait().unwrap().success());
     assert_state(node, "running");
@@ -221,9 +193,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     std::fs::remove_file(ballast).unwrap();
     wait_for("the next write", || {
         let now = std::fs::read(file(node, "rows", "log"))?;
-        Ok((now.len() > paused.len())
-            .then_some(())
-            .ok_or_else(String::new))
+        Ok((now.len() > paused.len()).then_some(()).ok_or_else(String::new))
     })
     .unwrap();
 
@@ -233,10 +203,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     node.refuses(&import("--replace rows"), "is in use by task writer.1");
     manager.run(&import("saved"));
     manager.refuses(&import("saved"), "use --replace");
-    let gzip = std::process::Command::new("gzip")
-        .arg("-1")
-        .arg(&path)
-        .status();
+    let gzip = std::process::Command::new("gzip").arg("-1").arg(&path).status();
     assert!(gzip.unwrap().success());
     manager.run(&format!("{}.gz", import("unzipped")));
     for name in ["saved", "unzipped"] {
@@ -248,9 +215,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
 pub(super) fn drain_moves_volumes(writer: &Writer<'_>) {
     let ((source, target), manager) = (writer.nodes(), writer.lab.node(0));
     let name = source.name();
-    manager.run(&format!(
-        "node update --availability drain --move-volumes --wait {name}"
-    ));
+    manager.run(&format!("node update --availability drain --move-volumes --wait {name}"));
     writer.assert_moved(source, target);
     manager.run(&format!("node update --availability active {name}"));
 }

@@ -23,10 +23,7 @@ fn visit(lab: &Lab) -> (u64, u64) {
 fn create_services(lab: &Lab) {
     let password = lab.dir().join("password");
     std::fs::write(&password, "correct horse").unwrap();
-    lab.node(0).run(&format!(
-        "secret create database-password {}",
-        password.display()
-    ));
+    lab.node(0).run(&format!("secret create database-password {}", password.display()));
     lab.node(0).run("network create back");
     let create = "service create --detach --network back --restart-delay 0s";
     let worker = "--constraint node.role==worker";
@@ -58,18 +55,14 @@ fn databases_return_to_their_data() {
     };
     lab.form_swarm(1, 2).unwrap();
     for (_, archive) in packages.write_images(lab.dir()).unwrap() {
-        lab.node(0)
-            .run(&format!("image load {}", archive.display()));
+        lab.node(0).run(&format!("image load {}", archive.display()));
     }
     create_services(&lab);
     let mut visits = visit(&lab);
     let homes = ["postgres", "redis"].map(|service| node_of(&lab, service));
     let mut check = |lab: &Lab, event: &str| {
         let now = visit(lab);
-        assert!(
-            now.0 > visits.0 && now.1 > visits.1,
-            "{event}: {now:?} after {visits:?}"
-        );
+        assert!(now.0 > visits.0 && now.1 > visits.1, "{event}: {now:?} after {visits:?}");
         visits = now;
         let nodes = ["postgres", "redis"].map(|service| node_of(lab, service));
         assert_eq!(nodes, homes, "{event}");
@@ -81,11 +74,7 @@ fn databases_return_to_their_data() {
         node.signal(first, 9).unwrap();
         wait_for("the replacement", || {
             let now = node.pids_of(program)?.into_iter().min();
-            Ok(if now.is_some_and(|pid| pid != first) {
-                Ok(())
-            } else {
-                Err(format!("{now:?}"))
-            })
+            Ok(if now.is_some_and(|pid| pid != first) { Ok(()) } else { Err(format!("{now:?}")) })
         })
         .unwrap();
         check(&lab, &format!("after kill -9 of {service}"));
@@ -111,7 +100,6 @@ fn pause_of_an_export_ends_without_its_client_and_its_daemon() {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
-    lab.load_image(&harness::image::ImageRecipe::busybox())
-        .unwrap();
+    lab.load_image(&harness::image::ImageRecipe::busybox()).unwrap();
     super::moves::pause_ends_by_itself(&super::moves::Writer::create(&lab));
 }

@@ -48,11 +48,7 @@ fn serves(state: &State, task: &Task) -> bool {
 impl Visitors {
     pub(super) fn of(world: &World, service: &Service) -> Self {
         let state = world.state();
-        let tasks = || {
-            state
-                .tasks_of_service(service.id)
-                .filter(|task| task.is_runnable())
-        };
+        let tasks = || state.tasks_of_service(service.id).filter(|task| task.is_runnable());
         let has_candidates =
             tasks().any(|task| service.side(task) == Side::Candidate && serves(state, task));
         let has_share = |task: &Task| match (service.side(task), service.candidate_share()) {
@@ -75,12 +71,8 @@ impl Visitors {
             }
             let own = service.other_routes(task);
             let routes = service.spec.routes().into_iter();
-            let mut ports = routes.map(|route| {
-                own.iter()
-                    .find(|own| own.host == route.host)
-                    .unwrap_or(&route)
-                    .port
-            });
+            let mut ports = routes
+                .map(|route| own.iter().find(|own| own.host == route.host).unwrap_or(&route).port);
             if ports.any(|port| port != Behavior::of(&task.spec).port) {
                 visitors.has_wrong_port = true;
                 continue;
@@ -116,10 +108,7 @@ pub(super) fn check_stops(
         let node = task.node_id.and_then(|id| state.node(id));
         task.desired_state == TaskState::Remove
             || service.side(task) == Side::Withdrawn
-            || state
-                .volume_moves()
-                .iter()
-                .any(|moving| moving.evicts(task.id))
+            || state.volume_moves().iter().any(|moving| moving.evicts(task.id))
             || node.is_some_and(|node| {
                 node.spec.availability == Availability::Drain
                     || !all_match(&service.spec.task.placement.constraints, node)
@@ -143,33 +132,21 @@ pub(super) fn check_stops(
         task.is_runnable() && !has_no_node && is_old && service.side(task) == service.side(stopped)
     };
     let slots = tasks().filter(is_missed).map(|task| slot(task));
-    let down: BTreeSet<SlotName> = slots
-        .filter(|name| served.contains(name) && is_down(name))
-        .collect();
+    let down: BTreeSet<SlotName> =
+        slots.filter(|name| served.contains(name) && is_down(name)).collect();
     let specs = service.previous_spec.iter().chain([&service.spec]);
     let configs = specs.flat_map(|spec| [&spec.update_config, &spec.rollback_config]);
     let limit = configs.map(allowed).max().unwrap_or_default();
-    ensure(
-        down.len() <= limit,
-        "working tasks only stop as the settings allow",
-        || {
-            format!(
-                "{} has stopped, and {} slots are down",
-                stopped.name(),
-                down.len()
-            )
-        },
-    )
+    ensure(down.len() <= limit, "working tasks only stop as the settings allow", || {
+        format!("{} has stopped, and {} slots are down", stopped.name(), down.len())
+    })
 }
 
 pub(super) fn check_writers(world: &World) -> Result<(), Violation> {
     let writers = world.state().tasks().filter(|task| {
         !task.spec.container.mounts.is_empty() && world.workers().has_process(task.id)
     });
-    let names: Vec<String> = writers
-        .map(|task| format!("{} on {:?}", task.name(), task.node_id))
-        .collect();
-    ensure(names.len() <= 1, "a volume has one writer", || {
-        format!("{names:?}")
-    })
+    let names: Vec<String> =
+        writers.map(|task| format!("{} on {:?}", task.name(), task.node_id)).collect();
+    ensure(names.len() <= 1, "a volume has one writer", || format!("{names:?}"))
 }

@@ -10,9 +10,8 @@ use super::process::Process;
 /// Maximum number of columns in a request.
 const COLUMNS_MAX: usize = 50;
 
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
+const MONTHS: [&str; 12] =
+    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 /// A column of the list.
 pub(super) struct Column {
@@ -27,11 +26,7 @@ const fn column(
     title: &'static str,
     value: fn(&Process, &Machine) -> String,
 ) -> Column {
-    Column {
-        names,
-        title,
-        value,
-    }
+    Column { names, title, value }
 }
 
 static COLUMNS: [Column; 31] = [
@@ -46,20 +41,14 @@ static COLUMNS: [Column; 31] = [
     column(&["ucmd"], "CMD", |it, _| name(it)),
     column(&["args", "command"], "COMMAND", |it, _| arguments(it)),
     column(&["cmd"], "CMD", |it, _| arguments(it)),
-    column(&["c"], "C", |it, machine| {
-        (cpu_permille(it, machine) / 10).min(99).to_string()
-    }),
-    column(&["%cpu", "pcpu"], "%CPU", |it, machine| {
-        tenths(cpu_permille(it, machine))
-    }),
+    column(&["c"], "C", |it, machine| (cpu_permille(it, machine) / 10).min(99).to_string()),
+    column(&["%cpu", "pcpu"], "%CPU", |it, machine| tenths(cpu_permille(it, machine))),
     column(&["%mem", "pmem"], "%MEM", |it, machine| {
         let resident = it.resident_pages * machine.page_bytes;
         let permille = (1000 * resident).checked_div(machine.memory_bytes);
         tenths(permille.unwrap_or(0).min(999))
     }),
-    column(&["vsz", "vsize"], "VSZ", |it, _| {
-        (it.virtual_bytes / 1024).to_string()
-    }),
+    column(&["vsz", "vsize"], "VSZ", |it, _| (it.virtual_bytes / 1024).to_string()),
     column(&["rss", "rssize"], "RSS", |it, machine| {
         (it.resident_pages * machine.page_bytes / 1024).to_string()
     }),
@@ -69,19 +58,13 @@ static COLUMNS: [Column; 31] = [
     column(&["s", "state"], "S", |it, _| it.state.to_string()),
     column(&["stime"], "STIME", start),
     column(&["start_time"], "START", start),
-    column(&["time", "cputime"], "TIME", |it, machine| {
-        clock(it.cpu / machine.ticks_per_sec, 3)
-    }),
+    column(&["time", "cputime"], "TIME", |it, machine| clock(it.cpu / machine.ticks_per_sec, 3)),
     column(&["bsdtime"], "TIME", |it, machine| {
         let secs = it.cpu / machine.ticks_per_sec;
         format!("{}:{:02}", secs / 60, secs % 60)
     }),
-    column(&["etime"], "ELAPSED", |it, machine| {
-        clock(age(it, machine).as_secs(), 2)
-    }),
-    column(&["etimes"], "ELAPSED", |it, machine| {
-        age(it, machine).as_secs().to_string()
-    }),
+    column(&["etime"], "ELAPSED", |it, machine| clock(age(it, machine).as_secs(), 2)),
+    column(&["etimes"], "ELAPSED", |it, machine| age(it, machine).as_secs().to_string()),
     column(&["ni", "nice"], "NI", |it, _| it.nice.to_string()),
     column(&["pri"], "PRI", |it, _| (39 - it.priority).to_string()),
     column(&["nlwp"], "NLWP", |it, _| it.threads.to_string()),
@@ -115,11 +98,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
             match (option, is_bsd) {
                 ('o', _) => {
                     let list = &options[index + 1..];
-                    let list = if list.is_empty() {
-                        words.next()
-                    } else {
-                        Some(list)
-                    };
+                    let list = if list.is_empty() { words.next() } else { Some(list) };
                     own.extend(list.unwrap_or_default().split(','));
                     break;
                 }
@@ -138,9 +117,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
         own.extend(if format.is_empty() { FULL } else { format }.split(','));
     }
     let find = |name: &str| COLUMNS.iter().find(|column| column.names.contains(&name));
-    let columns = own
-        .into_iter()
-        .map(|name| find(name).ok_or_else(|| unsupported(name)));
+    let columns = own.into_iter().map(|name| find(name).ok_or_else(|| unsupported(name)));
     columns.collect()
 }
 
@@ -211,8 +188,7 @@ fn age(process: &Process, machine: &Machine) -> Duration {
 /// Share of a processor since the start, in thousandths.
 fn cpu_permille(process: &Process, machine: &Machine) -> u64 {
     let used = 1000 * process.cpu / machine.ticks_per_sec;
-    used.checked_div(age(process, machine).as_secs())
-        .unwrap_or(0)
+    used.checked_div(age(process, machine).as_secs()).unwrap_or(0)
 }
 
 fn tenths(permille: u64) -> String {
@@ -222,10 +198,7 @@ fn tenths(permille: u64) -> String {
 /// Time of the start today, otherwise the day or the year. In UTC.
 fn start(process: &Process, machine: &Machine) -> String {
     // 2026-01-31T12:00:00Z
-    let (start, now) = (
-        started(process, machine).to_string(),
-        machine.now.to_string(),
-    );
+    let (start, now) = (started(process, machine).to_string(), machine.now.to_string());
     if start[..10] == now[..10] {
         return start[11..16].to_owned();
     }
@@ -254,11 +227,7 @@ mod tests {
     fn titles(arguments: &str) -> String {
         let arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
         match parse(&arguments) {
-            Ok(columns) => columns
-                .iter()
-                .map(|it| it.title)
-                .collect::<Vec<_>>()
-                .join(" "),
+            Ok(columns) => columns.iter().map(|it| it.title).collect::<Vec<_>>().join(" "),
             Err(problem) => problem,
         }
     }
@@ -283,17 +252,11 @@ mod tests {
             assert_eq!(titles(arguments), expected, "{arguments}");
         }
         for (arguments, problem) in [
-            (
-                "-L",
-                "ps does not support \"-L\" here: use -ef, aux, or -o with a list of pid,",
-            ),
+            ("-L", "ps does not support \"-L\" here: use -ef, aux, or -o with a list of pid,"),
             ("-ef --forest", "ps does not support \"--forest\""),
             ("-o pid,password", "ps does not support \"password\""),
             ("-o", "ps does not support \"\""),
-            (
-                &format!("-o {}", ["pid"; 51].join(",")),
-                "ps shows at most 50",
-            ),
+            (&format!("-o {}", ["pid"; 51].join(",")), "ps shows at most 50"),
         ] {
             assert!(titles(arguments).starts_with(problem), "{arguments}");
         }
@@ -333,10 +296,7 @@ mod tests {
             let values = columns.iter().map(|it| (it.value)(process, &machine));
             values.collect::<Vec<_>>().join("|")
         };
-        assert_eq!(
-            show(&process, FULL),
-            "root|7|1|10|11:43|pts/1|00:01:40|web -p 80"
-        );
+        assert_eq!(show(&process, FULL), "root|7|1|10|11:43|pts/1|00:01:40|web -p 80");
         assert_eq!(
             show(&process, BSD_USER),
             "root|7|10.0|9.7|2|102400|pts/1|Ssl+|11:43|1:40|web -p 80"
@@ -352,10 +312,7 @@ mod tests {
         };
         let expected = "100000|[web] <defunct>|web <defunct>|?|Jan02|59-12:00:00";
         assert_eq!(show(&zombie, "user,args,comm,tty,stime,etime"), expected);
-        let old = Process {
-            started: 0,
-            ..zombie
-        };
+        let old = Process { started: 0, ..zombie };
         assert_eq!(show(&old, "stime"), "2025");
     }
 }

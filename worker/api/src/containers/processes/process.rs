@@ -66,9 +66,7 @@ impl Process {
             let mut lines = status.lines();
             let values = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
             let value = values.and_then(|it| it.split_ascii_whitespace().nth(column));
-            value
-                .and_then(|it| it.parse::<u32>().ok())
-                .unwrap_or_default()
+            value.and_then(|it| it.parse::<u32>().ok()).unwrap_or_default()
         };
         Some(Self {
             pid: pid.parse().ok()?,

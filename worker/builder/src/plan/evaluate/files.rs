@@ -24,18 +24,16 @@ impl Planner<'_> {
         name: &str,
     ) -> Result<Source, Error> {
         let found = names::source(self.file, self.options, state.number, name);
-        Ok(
-            match found.map_err(|problem| Error::new(at.lines, problem))? {
-                Found::Context(name) => Source::Context(name),
-                Found::Url(url) => self.remote_context(&url, at.lines)?,
-                Found::Stage(stage) => self.stage(stage)?.files.clone(),
-                Found::Scratch => Source::Scratch,
-                Found::Image(name) => {
-                    let platform = self.options.platform.clone();
-                    Source::Image(self.image(name, &platform, at.lines)?)
-                }
-            },
-        )
+        Ok(match found.map_err(|problem| Error::new(at.lines, problem))? {
+            Found::Context(name) => Source::Context(name),
+            Found::Url(url) => self.remote_context(&url, at.lines)?,
+            Found::Stage(stage) => self.stage(stage)?.files.clone(),
+            Found::Scratch => Source::Scratch,
+            Found::Image(name) => {
+                let platform = self.options.platform.clone();
+                Source::Image(self.image(name, &platform, at.lines)?)
+            }
+        })
     }
 
     pub(super) fn copy(
@@ -130,9 +128,7 @@ impl Planner<'_> {
             return Err(fail("--checksum needs a single source, which is a URL"));
         }
         if count > 1 && !copies.is_empty() && !local.destination.ends_with('/') {
-            return Err(fail(
-                "with several sources, the destination must end with a slash",
-            ));
+            return Err(fail("with several sources, the destination must end with a slash"));
         }
         Ok(copies)
     }
@@ -146,11 +142,7 @@ impl Planner<'_> {
     fn fetch(&mut self, remote: Remote, lines: Lines) -> Result<Source, Error> {
         let title = format!("[internal] download {}", remote.url);
         let operation = Operation::Fetch(Box::new(remote));
-        if let Some(known) = self
-            .steps
-            .iter()
-            .position(|step| step.operation == operation)
-        {
+        if let Some(known) = self.steps.iter().position(|step| step.operation == operation) {
             return Ok(Source::Step(known));
         }
         self.limits.add_download(lines)?;
@@ -313,9 +305,5 @@ pub(super) fn joined(directory: &str, path: &str) -> String {
 fn copy_target(directory: &str, path: &str) -> String {
     let target = joined(directory, path);
     let is_directory = path.ends_with('/') || matches!(path.rsplit('/').next(), Some("." | ".."));
-    if is_directory && target != "/" {
-        target + "/"
-    } else {
-        target
-    }
+    if is_directory && target != "/" { target + "/" } else { target }
 }

@@ -49,10 +49,7 @@ pub(super) fn check_variables(count: usize, lines: Lines) -> Result<(), Error> {
 
 fn check(count: usize, max: usize, what: &str, lines: Lines) -> Result<(), Error> {
     if count > max {
-        Err(Error::new(
-            lines,
-            format!("the build has more than {max} {what}"),
-        ))
+        Err(Error::new(lines, format!("the build has more than {max} {what}")))
     } else {
         Ok(())
     }

@@ -20,10 +20,7 @@ impl StageState {
     }
 
     fn note(&mut self, created_by: String) {
-        self.history.push(HistoryText {
-            created_by,
-            step: None,
-        });
+        self.history.push(HistoryText { created_by, step: None });
     }
 
     fn set_env(&mut self, name: &str, value: &str) {
@@ -58,17 +55,11 @@ impl Planner<'_> {
                 for (name, value) in &pairs {
                     state.set_env(name, value);
                 }
-                state.note(history::pairs(
-                    "ENV",
-                    pairs.iter().map(|(k, v)| (k, Some(&**v))),
-                ));
+                state.note(history::pairs("ENV", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
             }
             Instruction::Label { pairs, .. } => {
                 let pairs = self.pairs(state, at, pairs)?;
-                state.note(history::pairs(
-                    "LABEL",
-                    pairs.iter().map(|(k, v)| (k, Some(&**v))),
-                ));
+                state.note(history::pairs("LABEL", pairs.iter().map(|(k, v)| (k, Some(&**v)))));
                 state.config.labels.extend(pairs);
             }
             Instruction::Cmd(command) => {
@@ -173,9 +164,7 @@ impl Planner<'_> {
         }
         state.note(history::pairs(
             "ARG",
-            values
-                .iter()
-                .map(|(k, v)| (k, v.as_ref().map(|v| scope::shown(k, v)))),
+            values.iter().map(|(k, v)| (k, v.as_ref().map(|v| scope::shown(k, v)))),
         ));
         for (name, value) in values {
             state.scope.declare(&name, value);

@@ -127,11 +127,8 @@ impl Node {
         networks.set_node_addresses(NodeId::from_number(3), vec![address], 2377);
         networks.set_endpoints(Arc::default());
         let contents = Contents::new();
-        let key = ContentKey {
-            id: ContentId::Config(ConfigId::from_number(1)),
-            version: 1,
-            task: None,
-        };
+        let key =
+            ContentKey { id: ContentId::Config(ConfigId::from_number(1)), version: 1, task: None };
         let content = Content {
             data: Data::Clear(SecretBytes::new(b"configured".to_vec())),
             is_template: false,
@@ -152,11 +149,8 @@ impl Node {
             has_crashed: Notify::new(),
         }));
         let observe = |(place, resource): (usize, &&'static dyn Resource)| {
-            let observed: &dyn Resource = Box::leak(Box::new(Observed {
-                place,
-                resource: *resource,
-                requests,
-            }));
+            let observed: &dyn Resource =
+                Box::leak(Box::new(Observed { place, resource: *resource, requests }));
             observed
         };
         let resources: Vec<_> = RESOURCES.iter().enumerate().map(observe).collect();
@@ -199,10 +193,7 @@ fn task(number: u128) -> Task {
     };
     let mut of_plugin = volume("media", "/media");
     of_plugin.volume.driver_config.name = "remote".to_owned();
-    let of_image = Mount {
-        kind: MountKind::Image,
-        ..volume("busybox", "/other")
-    };
+    let of_image = Mount { kind: MountKind::Image, ..volume("busybox", "/other") };
     let file = FileTarget {
         name: "/config".to_owned(),
         uid: "0".to_owned(),
@@ -294,12 +285,7 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
             controller.remove().await.unwrap();
         } else if number % 2 == 0 {
             drive(&*controller, &mut task, TaskState::Complete).await;
-            assert_eq!(
-                task.status.state,
-                TaskState::Complete,
-                "{what}: {:?}",
-                task.status
-            );
+            assert_eq!(task.status.state, TaskState::Complete, "{what}: {:?}", task.status);
             assert_eq!(machine.containers(), [task.id.to_string()], "{what}");
             let output = lines(&*controller, LogOptions::default()).await;
             assert_eq!(texts(&output), OUTPUT, "{what}");
@@ -359,9 +345,6 @@ async fn container_that_does_not_start_is_disconnected() {
         let controller = node.machine.controller(&task);
         drive(&*controller, &mut task, TaskState::Complete).await;
         let err = &task.status.err;
-        assert!(
-            err.starts_with("starting container failed: exec /nope"),
-            "{err}"
-        );
+        assert!(err.starts_with("starting container failed: exec /nope"), "{err}");
     }
 }

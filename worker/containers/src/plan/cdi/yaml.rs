@@ -39,9 +39,8 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     for event in Parser::new_from_str_with_options(text, options! { emit_comments: false }) {
         let (event, span) = event.map_err(|error| error.to_string())?;
         let line = span.start.line();
-        let complete = reader
-            .event(event, line)
-            .map_err(|problem| format!("line {line}: {problem}"))?;
+        let complete =
+            reader.event(event, line).map_err(|problem| format!("line {line}: {problem}"))?;
         if let Some(value) = complete.filter(Value::is_present)
             && document.replace(value).is_some()
         {
@@ -62,10 +61,7 @@ impl Value {
             return Err(self.expected("a map"));
         };
         let field = fields.get(key).filter(|field| field.is_present());
-        field
-            .map(read)
-            .transpose()
-            .map_err(|problem| format!("{key}: {problem}"))
+        field.map(read).transpose().map_err(|problem| format!("{key}: {problem}"))
     }
 
     pub(super) fn required<T>(
@@ -154,22 +150,12 @@ impl Reader {
     fn event(&mut self, event: Event, line: usize) -> Result<Option<Value>, String> {
         let (value, anchor) = match event {
             Event::SequenceStart { anchor_id, .. } | Event::MappingStart { anchor_id, .. } => {
-                self.open.push(Collection {
-                    line,
-                    anchor: anchor_id,
-                    items: Vec::new(),
-                });
+                self.open.push(Collection { line, anchor: anchor_id, items: Vec::new() });
                 return self.admit(1, 0).map(|()| None);
             }
             Event::SequenceEnd { .. } => self.close(|items| Ok(Content::List(items)))?,
             Event::MappingEnd { .. } => self.close(map)?,
-            Event::Scalar {
-                value,
-                style,
-                anchor_id,
-                tag,
-                ..
-            } => {
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let scalar = scalar(value.into_owned(), style, tag.as_deref(), line);
                 self.admit(scalar.count, 0)?;
                 (scalar, anchor_id)
@@ -232,11 +218,7 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>, line: usize) -> V
         line,
         count: 1 + text.len() / TEXT_BYTES_PER_VALUE,
         height: 0,
-        content: if is_null {
-            Content::Null
-        } else {
-            Content::Text(text)
-        },
+        content: if is_null { Content::Null } else { Content::Text(text) },
     }
 }
 
@@ -283,10 +265,7 @@ mod tests {
 
     #[test]
     fn files_from_windows_are_read() {
-        for document in [
-            "\u{feff}a: x\r\nb: y\r\n",
-            "\u{feff}{\r\n\t\"a\": \"x\"\r\n}\r\n",
-        ] {
+        for document in ["\u{feff}a: x\r\nb: y\r\n", "\u{feff}{\r\n\t\"a\": \"x\"\r\n}\r\n"] {
             assert_eq!(text(document, "a").unwrap(), "x", "{document:?}");
         }
     }
@@ -321,10 +300,7 @@ mod tests {
     fn errors_name_field_line_and_value() {
         let document = parse("a:\n  b: x").unwrap();
         let error = document.field("a", |a| a.field("b", Value::texts));
-        assert_eq!(
-            error.unwrap_err(),
-            "a: b: line 2: expected a list, not \"x\""
-        );
+        assert_eq!(error.unwrap_err(), "a: b: line 2: expected a list, not \"x\"");
     }
 
     #[test]

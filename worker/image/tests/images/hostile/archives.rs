@@ -5,24 +5,12 @@ use super::*;
 #[test]
 fn entries_that_contradict_each_other_are_refused() {
     let table = vec![
-        (
-            Tar::new().file("f", "").file("f/x", ""),
-            "is not a directory",
-        ),
-        (
-            Tar::new().file("./", "").symlink(".", "x"),
-            "is the root itself and not a directory",
-        ),
+        (Tar::new().file("f", "").file("f/x", ""), "is not a directory"),
+        (Tar::new().file("./", "").symlink(".", "x"), "is the root itself and not a directory"),
         (Tar::new().file(".wh.", ""), "is a whiteout without a name"),
-        (
-            Tar::new().file("a/.wh...", ""),
-            "is a whiteout without a name",
-        ),
+        (Tar::new().file("a/.wh...", ""), "is a whiteout without a name"),
         (Tar::new().file(".wh.a/b", ""), "lies below a whiteout"),
-        (
-            Tar::new().symlink("s", ""),
-            "is a symbolic link without a target",
-        ),
+        (Tar::new().symlink("s", ""), "is a symbolic link without a target"),
     ];
     refuse_layers(&Fixture::new(), table);
 }
@@ -31,31 +19,16 @@ fn entries_that_contradict_each_other_are_refused() {
 fn archives_cannot_write_outside_their_directory() {
     let fixture = Fixture::new();
     let table = [
-        (
-            Tar::new().file("../index.json", "{}"),
-            "leads out of the archive with `..`",
-        ),
-        (
-            Tar::new().symlink("index.json", "/etc/passwd"),
-            "links to an absolute path",
-        ),
-        (
-            Tar::new().symlink("a/index.json", "../../x"),
-            "links out of the archive",
-        ),
-        (
-            Tar::new().hardlink("index.json", "/etc/passwd"),
-            "contains no image: index.json",
-        ),
+        (Tar::new().file("../index.json", "{}"), "leads out of the archive with `..`"),
+        (Tar::new().symlink("index.json", "/etc/passwd"), "links to an absolute path"),
+        (Tar::new().symlink("a/index.json", "../../x"), "links out of the archive"),
+        (Tar::new().hardlink("index.json", "/etc/passwd"), "contains no image: index.json"),
     ];
     for (archive, expected) in table {
         let sentence = refused(&fixture, &archive.build());
         assert!(sentence.contains(expected), "{sentence}");
     }
-    let looped = Tar::new()
-        .symlink("manifest.json", "b")
-        .symlink("b", "manifest.json")
-        .build();
+    let looped = Tar::new().symlink("manifest.json", "b").symlink("b", "manifest.json").build();
     assert!(refused(&fixture, &looped).contains("contains no image: index.json"));
 }
 
@@ -63,12 +36,8 @@ fn archives_cannot_write_outside_their_directory() {
 fn truncated_archives_are_rejected() {
     let fixture = Fixture::new();
     let archive = layout("web", &[&app()]);
-    for whole in [
-        archive.clone(),
-        gzip(&archive),
-        zstd(&archive),
-        docker_save(&["web"], &[&app()]),
-    ] {
+    for whole in [archive.clone(), gzip(&archive), zstd(&archive), docker_save(&["web"], &[&app()])]
+    {
         // The second zero block at the end is padding and not required.
         let needed = if whole.len() == archive.len() || whole.len() % 512 == 0 {
             whole.len() - 512
@@ -80,11 +49,7 @@ fn truncated_archives_are_rejected() {
         let between = (512..needed).step_by(512);
         for cut in within.chain(between).chain([needed - 1]) {
             let sentence = refused(&fixture, &whole[..cut]);
-            assert!(
-                sentence.contains("truncated"),
-                "cut at {cut} of {}: {sentence}",
-                whole.len()
-            );
+            assert!(sentence.contains("truncated"), "cut at {cut} of {}: {sentence}", whole.len());
         }
     }
 }
@@ -97,9 +62,7 @@ fn archives_beyond_the_limits_are_refused() {
         limits
     };
     let zeroes = Tar::new().file("zeroes", &"\0".repeat(1_000_000)).build();
-    let small: Vec<Vec<u8>> = (0..5)
-        .map(|n| Tar::new().file(&n.to_string(), "").build())
-        .collect();
+    let small: Vec<Vec<u8>> = (0..5).map(|n| Tar::new().file(&n.to_string(), "").build()).collect();
     let small: Vec<&[u8]> = small.iter().map(Vec::as_slice).collect();
     let mut bomb = Layout::default();
     let manifest = bomb.manifest(&config(&[&zeroes]), &[("+gzip", gzip(&zeroes))]);
@@ -121,23 +84,12 @@ fn archives_beyond_the_limits_are_refused() {
             bomb.clone(),
             "the archive is too large: more than 5 entries",
         ),
-        (
-            limits(|l| l.layers_max = 4),
-            layout("web", &small),
-            "more than 4 layers",
-        ),
-        (
-            limits(|l| l.document_bytes_max = 100),
-            bomb,
-            "index.json is too large",
-        ),
+        (limits(|l| l.layers_max = 4), layout("web", &small), "more than 4 layers"),
+        (limits(|l| l.document_bytes_max = 100), bomb, "index.json is too large"),
     ];
     for (limits, archive, expected) in table {
         let dir = tempfile::tempdir().unwrap();
-        let options = Options {
-            limits,
-            ..Options::default()
-        };
+        let options = Options { limits, ..Options::default() };
         let store = ImageStore::open(dir.path(), options).unwrap();
         let error = store.load(&archive[..], &mut |_| {}).unwrap_err();
         assert!(matches!(error, Error::TooLarge { .. }), "{error:?}");

@@ -54,42 +54,14 @@ fn inconsistent_layouts_are_rejected() {
     let other = Digest::of(b"other").to_string();
     let got = ", got sha256:";
     refuse_lies(vec![
-        (
-            damage(|m| &m["layers"][0]),
-            "the layer has the wrong digest",
-            got,
-        ),
-        (
-            damage(|m| &m["config"]),
-            "the configuration has the wrong digest",
-            got,
-        ),
-        (
-            lied_diff_id,
-            "the uncompressed layer has the wrong digest",
-            got,
-        ),
-        (
-            lied_manifest.build(),
-            "the manifest has the wrong digest",
-            got,
-        ),
+        (damage(|m| &m["layers"][0]), "the layer has the wrong digest", got),
+        (damage(|m| &m["config"]), "the configuration has the wrong digest", got),
+        (lied_diff_id, "the uncompressed layer has the wrong digest", got),
+        (lied_manifest.build(), "the manifest has the wrong digest", got),
         (wrong_size.build(), "has the wrong size", "expected 7 bytes"),
-        (
-            layer_digest(other),
-            "refers to the layer sha256:",
-            "does not contain it",
-        ),
-        (
-            layer_digest("md5:0123".to_owned()),
-            "`md5:0123` is not a digest",
-            "sha256",
-        ),
-        (
-            layer_digest("sha256:../../etc".to_owned()),
-            "is not a digest",
-            "sha256",
-        ),
+        (layer_digest(other), "refers to the layer sha256:", "does not contain it"),
+        (layer_digest("md5:0123".to_owned()), "`md5:0123` is not a digest", "sha256"),
+        (layer_digest("sha256:../../etc".to_owned()), "is not a digest", "sha256"),
         (
             altered(|manifest, _| manifest["layers"] = json!([])),
             "is inconsistent",

@@ -115,11 +115,7 @@ impl ImagePuller {
     async fn withdrawn(&self, name: &Reference) {
         let is_missing = |copy: &ImageCopy| copy.name == *name && !copy.sources.is_empty();
         let mut copies = self.shared.copies.subscribe();
-        drop(
-            copies
-                .wait_for(|all| !all.iter().flatten().any(is_missing))
-                .await,
-        );
+        drop(copies.wait_for(|all| !all.iter().flatten().any(is_missing)).await);
     }
 
     async fn copy(&self, copy: &ImageCopy) -> Result<(), PullError> {
@@ -150,10 +146,7 @@ impl ImagePuller {
         };
         let images = self.shared.images.clone();
         let merged = blocking(move || images.merge_signatures(&id, signatures)).await;
-        merged.map_err(|source| PullError::Image {
-            name: name.clone(),
-            source,
-        })
+        merged.map_err(|source| PullError::Image { name: name.clone(), source })
     }
 }
 

@@ -57,8 +57,5 @@ pub(super) async fn manifests(
 }
 
 fn invalid(name: &Reference, error: oci::manifest::Error) -> PullError {
-    PullError::Image {
-        name: name.clone(),
-        source: error.into(),
-    }
+    PullError::Image { name: name.clone(), source: error.into() }
 }

@@ -62,10 +62,7 @@ impl ImagePuller {
         for (index, layer) in plugin.layers.iter().enumerate().rev() {
             let name = format!("layer-{index}");
             names.push(name.clone());
-            let download = self
-                .shared
-                .registry
-                .download(&plugin.name, layer, credentials);
+            let download = self.shared.registry.download(&plugin.name, layer, credentials);
             let mut archive = Archive::Registry(Box::new(download));
             let (images, layer, dir) = (self.shared.images.clone(), layer.clone(), dir.to_owned());
             let unpack = move |reader| images.unpack_to(&layer, reader, &dir, &name);

@@ -36,10 +36,7 @@ async fn errors_of_other_nodes_contain_their_cause() {
     let (node, addr) = (NodeId::from_number(1), Ipv4Addr::LOCALHOST.into());
     let error = puller.pull_from_node(&image, node, addr).await.unwrap_err();
     let error = error.to_string();
-    assert!(
-        error.ends_with("failed to connect: no route to host"),
-        "{error}"
-    );
+    assert!(error.ends_with("failed to connect: no route to host"), "{error}");
 }
 
 #[tokio::test]
@@ -110,10 +107,7 @@ struct FromRegistry;
 #[boxed::future]
 impl ImageSources for FromRegistry {
     async fn select(&self, _: TaskId, _: &BTreeSet<NodeId>) -> ImageSource {
-        ImageSource::Registry {
-            credentials: None,
-            lost_on: vec![],
-        }
+        ImageSource::Registry { credentials: None, lost_on: vec![] }
     }
 
     async fn removable(&self, _: TaskId, _: &[NodeImage]) -> Vec<usize> {
@@ -171,10 +165,7 @@ async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
     registry.add_fault("hang");
     assert!(prepare(6, "other:1").await, "it can have a newer image");
     assert!(!prepare(7, "other:1").await, "it did not respond");
-    puller
-        .shared
-        .unavailable()
-        .retain(|name, _| !name.ends_with("web:1"));
+    puller.shared.unavailable().retain(|name, _| !name.ends_with("web:1"));
     assert!(!prepare(8, "web:1").await, "it did not respond");
 }
 

@@ -40,20 +40,11 @@ pub struct Untrusted {
 
 impl Untrusted {
     fn new(reason: Unverified, image: &str, keys: &[PublicKey]) -> Self {
-        let mut ids: Vec<String> = keys
-            .iter()
-            .take(NAMED_KEYS_MAX)
-            .map(PublicKey::id)
-            .collect();
+        let mut ids: Vec<String> = keys.iter().take(NAMED_KEYS_MAX).map(PublicKey::id).collect();
         if keys.len() > NAMED_KEYS_MAX {
             ids.push("another trusted one".to_owned());
         }
-        Self {
-            reason,
-            image: image.to_owned(),
-            keys: ids.join(" or "),
-            problem: String::new(),
-        }
+        Self { reason, image: image.to_owned(), keys: ids.join(" or "), problem: String::new() }
     }
 
     fn after(mut self, action: &str, error: impl std::fmt::Display) -> Self {
@@ -102,12 +93,7 @@ impl ImagePuller {
         let Err(reason) = self.verify_stored(id, &keys) else {
             return Ok(());
         };
-        let refusals = || {
-            self.shared
-                .refusals
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let refusals = || self.shared.refusals.lock().unwrap_or_else(PoisonError::into_inner);
         // Tasks that have waited for a search share its result.
         if let Some((_, error)) = refusals().get(&image).filter(|(end, _)| *end > start) {
             return Err(error.clone());
@@ -118,9 +104,7 @@ impl ImagePuller {
             sources = self.sources().await.signature_sources(task.id).await;
         }
         let untrusted = Untrusted::new(reason, name, &keys);
-        let login = sources
-            .credentials
-            .and_then(|json| serde_json::from_slice(&json).ok());
+        let login = sources.credentials.and_then(|json| serde_json::from_slice(&json).ok());
         let sought = Sought {
             image: &image,
             id,
@@ -165,12 +149,7 @@ impl ImagePuller {
         else {
             return Err(untrusted);
         };
-        let sought = Sought {
-            image: &image,
-            id,
-            digests: signed.digests,
-            keys: &keys,
-        };
+        let sought = Sought { image: &image, id, digests: signed.digests, keys: &keys };
         self.search(sought, &[], login, untrusted).await
     }
 
@@ -192,12 +171,7 @@ impl ImagePuller {
     /// Asks the other nodes and then the registry, and stores the signature.
     async fn search(
         &self,
-        Sought {
-            image,
-            id,
-            digests,
-            keys,
-        }: Sought<'_>,
+        Sought { image, id, digests, keys }: Sought<'_>,
         nodes: &[(NodeId, IpAddr)],
         credentials: Option<&Credentials>,
         mut untrusted: Untrusted,
@@ -244,9 +218,6 @@ impl ImagePuller {
     ) -> Option<Vec<Signature>> {
         let digest: Digest = image.digest()?.parse().ok()?;
         let channel = self.shared.peers.as_ref()?.dial(node, addr).await.ok()?;
-        crate::transfer::Peer::new(channel)
-            .signatures(digest)
-            .await
-            .ok()
+        crate::transfer::Peer::new(channel).signatures(digest).await.ok()
     }
 }

@@ -20,11 +20,7 @@ async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
         credentials: None,
     };
     let key = key();
-    let new = || Verified {
-        signature: key.sign_statement(digest),
-        key: key.public_key(),
-        digest,
-    };
+    let new = || Verified { signature: key.sign_statement(digest), key: key.public_key(), digest };
     let first = new();
     Box::pin(signatures.add(&first)).await.unwrap();
     Box::pin(signatures.add(&new())).await.unwrap();

@@ -45,11 +45,7 @@ impl Datapath {
         let (events, peers) = watch::channel(PeerStates::new());
         let (made, connections) = watch::channel(0);
         let service = Service::new(options, queue, events, made);
-        let handle = Self {
-            commands,
-            peers,
-            connections,
-        };
+        let handle = Self { commands, peers, connections };
         (handle, service)
     }
 
@@ -61,13 +57,7 @@ impl Datapath {
         namespace: Arc<OwnedFd>,
         view: SandboxView,
     ) -> Result<BoundPorts, Error> {
-        self.request(|reply| Command::SetSandbox {
-            id,
-            namespace,
-            view,
-            reply,
-        })
-        .await
+        self.request(|reply| Command::SetSandbox { id, namespace, view, reply }).await
     }
 
     /// Stops DNS in a sandbox and closes its namespace. Unknown sandboxes are ignored.
@@ -75,8 +65,7 @@ impl Datapath {
     /// # Errors
     /// If the process cannot be reached. The change is sent later.
     pub async fn remove_sandbox(&self, id: SandboxId) -> Result<(), Error> {
-        self.request(|reply| Command::RemoveSandbox { id, reply })
-            .await
+        self.request(|reply| Command::RemoveSandbox { id, reply }).await
     }
 
     /// Sets all DNS records of a network. Only differences are sent.
@@ -84,8 +73,7 @@ impl Datapath {
     /// # Errors
     /// If the process cannot be reached. The change is sent later.
     pub async fn set_network(&self, records: NetworkRecords) -> Result<(), Error> {
-        self.request(|reply| Command::SetNetwork { records, reply })
-            .await
+        self.request(|reply| Command::SetNetwork { records, reply }).await
     }
 
     /// Changes some record sets of a known network.
@@ -98,13 +86,7 @@ impl Datapath {
         sets: Vec<RecordSet>,
         removed: Vec<String>,
     ) -> Result<(), Error> {
-        self.request(|reply| Command::UpdateNetwork {
-            network,
-            sets,
-            removed,
-            reply,
-        })
-        .await
+        self.request(|reply| Command::UpdateNetwork { network, sets, removed, reply }).await
     }
 
     /// Removes the DNS records of a network.
@@ -112,14 +94,12 @@ impl Datapath {
     /// # Errors
     /// If the process cannot be reached. The change is sent later.
     pub async fn remove_network(&self, network: NetworkId) -> Result<(), Error> {
-        self.request(|reply| Command::RemoveNetwork { network, reply })
-            .await
+        self.request(|reply| Command::RemoveNetwork { network, reply }).await
     }
 
     /// Sets the peers and keys for gossip.
     pub async fn set_gossip(&self, view: GossipView) -> Result<(), Error> {
-        self.request(|reply| Command::SetGossip { view, reply })
-            .await
+        self.request(|reply| Command::SetGossip { view, reply }).await
     }
 
     /// Stops gossip: the node leaves its cluster.
@@ -137,8 +117,7 @@ impl Datapath {
     /// If the process cannot be reached, bind the port or create a device. It serves the networks
     /// for which this succeeded.
     pub async fn set_tunnel(&self, desired: Arc<tunnel::DesiredTunnels>) -> Result<(), Error> {
-        self.request(|reply| Command::SetTunnel { desired, reply })
-            .await
+        self.request(|reply| Command::SetTunnel { desired, reply }).await
     }
 
     /// Declares the configuration complete: the process removes sandboxes and networks that only a

@@ -50,11 +50,7 @@ pub(crate) enum Subject {
 }
 
 fn pending_request(subject: Subject, kind: RequestKind) -> PendingRequest {
-    PendingRequest {
-        subject,
-        kind,
-        descriptor: None,
-    }
+    PendingRequest { subject, kind, descriptor: None }
 }
 
 impl Desired {
@@ -79,19 +75,12 @@ impl Desired {
 
     pub(crate) fn remove_sandbox(&mut self, id: &SandboxId) -> PendingRequest {
         self.sandboxes.remove(id);
-        pending_request(
-            Subject::Sandbox(id.clone()),
-            RequestKind::RemoveSandbox(id.to_string()),
-        )
+        pending_request(Subject::Sandbox(id.clone()), RequestKind::RemoveSandbox(id.to_string()))
     }
 
     /// Sets the records of a network and returns the requests for the differences.
     pub(crate) fn set_network(&mut self, records: NetworkRecords) -> Vec<PendingRequest> {
-        let NetworkRecords {
-            network,
-            name,
-            sets,
-        } = records;
+        let NetworkRecords { network, name, sets } = records;
         let known = self.networks.remove(&network);
         let is_new = known.is_none();
         let mut before = known.unwrap_or_default();
@@ -133,10 +122,7 @@ impl Desired {
 
     pub(crate) fn remove_network(&mut self, network: NetworkId) -> PendingRequest {
         self.networks.remove(&network);
-        pending_request(
-            Subject::Network(network),
-            RequestKind::RemoveNetwork(network.to_string()),
-        )
+        pending_request(Subject::Network(network), RequestKind::RemoveNetwork(network.to_string()))
     }
 
     pub(crate) fn set_gossip(&mut self, view: GossipView) -> PendingRequest {
@@ -165,13 +151,7 @@ impl Desired {
         let mut requests = vec![];
         for (network, names) in &self.networks {
             let retain = Some(owners(&names.sets));
-            requests.extend(network_requests(
-                *network,
-                &names.name,
-                vec![],
-                vec![],
-                retain,
-            ));
+            requests.extend(network_requests(*network, &names.name, vec![], vec![], retain));
         }
         requests.push(self.retain_request());
         requests
@@ -185,22 +165,13 @@ impl Desired {
         for (network, names) in &self.networks {
             let sets = names.sets.values().map(Set::from).collect();
             let retain = Some(owners(&names.sets));
-            all.extend(network_requests(
-                *network,
-                &names.name,
-                sets,
-                Vec::new(),
-                retain,
-            ));
+            all.extend(network_requests(*network, &names.name, sets, Vec::new(), retain));
         }
         for (id, (namespace, view)) in &self.sandboxes {
             all.push(sandbox_request(id, namespace, view));
         }
         if let Some(view) = &self.gossip {
-            all.push(pending_request(
-                Subject::Gossip,
-                RequestKind::SetGossip(Gossip::from(view)),
-            ));
+            all.push(pending_request(Subject::Gossip, RequestKind::SetGossip(Gossip::from(view))));
         }
         if self.is_complete {
             all.push(self.retain_request());
@@ -226,10 +197,7 @@ fn owners(sets: &HashMap<String, RecordSet>) -> Owners {
 }
 
 fn tunnel_request(desired: &Arc<tunnel::DesiredTunnels>) -> PendingRequest {
-    pending_request(
-        Subject::Tunnel,
-        RequestKind::SetTunnel(Tunnel::from(&**desired)),
-    )
+    pending_request(Subject::Tunnel, RequestKind::SetTunnel(Tunnel::from(&**desired)))
 }
 
 fn sandbox_request(id: &SandboxId, namespace: &Arc<OwnedFd>, view: &SandboxView) -> PendingRequest {
@@ -266,11 +234,7 @@ fn network_requests(
         bytes += length;
         part.push(set);
     }
-    messages.push(Network {
-        removed,
-        retain,
-        ..message(part)
-    });
+    messages.push(Network { removed, retain, ..message(part) });
     messages
         .into_iter()
         .map(|message| pending_request(Subject::Network(network), RequestKind::SetNetwork(message)))
@@ -292,11 +256,7 @@ mod tests {
     }
 
     fn records(sets: Vec<RecordSet>) -> NetworkRecords {
-        NetworkRecords {
-            network: NetworkId::from_number(1),
-            name: String::from("front"),
-            sets,
-        }
+        NetworkRecords { network: NetworkId::from_number(1), name: String::from("front"), sets }
     }
 
     fn networks(requests: &[PendingRequest]) -> Vec<&Network> {
@@ -335,9 +295,8 @@ mod tests {
     fn many_records_are_split_into_messages() {
         let mut desired = Desired::default();
         let long = "x".repeat(200);
-        let sets = (0..10_000)
-            .map(|i| set(&format!("owner{i}"), 1, &format!("{long}{i}")))
-            .collect();
+        let sets =
+            (0..10_000).map(|i| set(&format!("owner{i}"), 1, &format!("{long}{i}"))).collect();
         let requests = desired.set_network(records(sets));
         let parts = networks(&requests);
         assert!(parts.len() > 1);

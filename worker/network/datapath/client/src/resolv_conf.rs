@@ -29,9 +29,9 @@ impl ResolvConf {
             let keyword = words.next();
             let words = words.map(str::to_owned);
             match keyword {
-                Some("nameserver") => conf
-                    .servers
-                    .extend(words.flat_map(|word| word.parse::<IpAddr>())),
+                Some("nameserver") => {
+                    conf.servers.extend(words.flat_map(|word| word.parse::<IpAddr>()))
+                }
                 Some("search") => conf.search = words.filter(|word| word != ".").collect(),
                 Some("domain") => conf.search = words.take(1).collect(),
                 Some("options") => conf.options.extend(words),
@@ -44,10 +44,7 @@ impl ResolvConf {
     /// The `resolv.conf` of a container with embedded DNS, from the node's and the user's settings.
     #[must_use]
     pub fn for_sandbox(host: &Self, user: &Self) -> Self {
-        let mut conf = Self {
-            servers: vec![DNS_ADDRESS.into()],
-            ..Self::without_us(host, user)
-        };
+        let mut conf = Self { servers: vec![DNS_ADDRESS.into()], ..Self::without_us(host, user) };
         if conf.ndots().is_none() {
             conf.options.push("ndots:0".to_owned());
         }
@@ -69,19 +66,11 @@ impl ResolvConf {
     }
 
     fn options_of<'a>(host: &'a Self, user: &'a Self) -> &'a [String] {
-        if user.options.is_empty() {
-            &host.options
-        } else {
-            &user.options
-        }
+        if user.options.is_empty() { &host.options } else { &user.options }
     }
 
     fn search_of(host: &Self, user: &Self) -> Vec<String> {
-        let search = if user.search.is_empty() {
-            &host.search
-        } else {
-            &user.search
-        };
+        let search = if user.search.is_empty() { &host.search } else { &user.search };
         // A single dot disables the search list.
         let search = search.iter().filter(|domain| *domain != ".");
         search.cloned().collect()
@@ -131,17 +120,11 @@ mod tests {
         let conf = ResolvConf::parse(text);
         assert_eq!(
             conf.servers,
-            [
-                "10.0.0.2".parse::<IpAddr>().unwrap(),
-                "2001:db8::53".parse().unwrap()
-            ]
+            ["10.0.0.2".parse::<IpAddr>().unwrap(), "2001:db8::53".parse().unwrap()]
         );
         assert_eq!(conf.search, ["a.example", "b.example"]);
         assert_eq!(conf.options, ["edns0", "timeout:1"]);
-        assert_eq!(
-            ResolvConf::parse("\0\u{fffd} nameserver"),
-            ResolvConf::default()
-        );
+        assert_eq!(ResolvConf::parse("\0\u{fffd} nameserver"), ResolvConf::default());
     }
 
     #[test]
@@ -175,10 +158,7 @@ mod tests {
             "nameserver 127.0.0.1\nnameserver 127.0.0.11\nnameserver 10.1.0.9\noptions ndots:0",
         );
         let (node, sandbox) = (QueryNamespace::Node, QueryNamespace::Sandbox);
-        let (hosts, users) = (
-            &["127.0.0.53", "10.0.0.2"][..],
-            &["127.0.0.1", "10.1.0.9"][..],
-        );
+        let (hosts, users) = (&["127.0.0.53", "10.0.0.2"][..], &["127.0.0.1", "10.1.0.9"][..]);
         for (user, is_outward, servers, origin, keeps_single_labels) in [
             (&none, true, hosts, node, true),
             (&none, false, &[], sandbox, true),
@@ -186,11 +166,8 @@ mod tests {
             (&user, false, users, sandbox, false),
         ] {
             let forwarding = ResolvConf::forwarding(&host, user, is_outward);
-            let addresses: Vec<_> = forwarding
-                .servers
-                .iter()
-                .map(|it| it.ip().to_string())
-                .collect();
+            let addresses: Vec<_> =
+                forwarding.servers.iter().map(|it| it.ip().to_string()).collect();
             assert_eq!(addresses, servers);
             assert_eq!(forwarding.origin, origin);
             assert_eq!(forwarding.keeps_single_labels, keeps_single_labels);

@@ -150,12 +150,7 @@ impl Service {
 
     async fn handle_command(&mut self, command: Command) {
         let (requests, waiter) = match command {
-            Command::SetSandbox {
-                id,
-                namespace,
-                view,
-                reply,
-            } => {
+            Command::SetSandbox { id, namespace, view, reply } => {
                 let request = self.desired.set_sandbox(id, namespace, view);
                 (vec![request], Waiter::Bound(reply))
             }
@@ -165,12 +160,7 @@ impl Service {
             Command::SetNetwork { records, reply } => {
                 (self.desired.set_network(records), Waiter::Done(reply))
             }
-            Command::UpdateNetwork {
-                network,
-                sets,
-                removed,
-                reply,
-            } => {
+            Command::UpdateNetwork { network, sets, removed, reply } => {
                 let requests = self.desired.update_network(network, sets, removed);
                 (requests, Waiter::Done(reply))
             }
@@ -193,10 +183,9 @@ impl Service {
             }
             Command::Complete(reply) => (self.desired.complete(), Waiter::Done(reply)),
             Command::Repeat(reply) => (self.repetition(), Waiter::Done(reply)),
-            Command::Status(reply) => (
-                vec![whole(RequestKind::Status(Empty {}))],
-                Waiter::Status(reply),
-            ),
+            Command::Status(reply) => {
+                (vec![whole(RequestKind::Status(Empty {}))], Waiter::Status(reply))
+            }
             Command::End(reply) => {
                 self.desired = Desired::default();
                 self.peers.send_replace(PeerStates::new());
@@ -233,11 +222,8 @@ impl Service {
         let mut waiter = Some(waiter);
         let count = requests.len();
         for (index, request) in requests.into_iter().enumerate() {
-            let waiters = if index + 1 == count {
-                waiter.take().into_iter().collect()
-            } else {
-                Vec::new()
-            };
+            let waiters =
+                if index + 1 == count { waiter.take().into_iter().collect() } else { Vec::new() };
             if let Err(error) = self.send_request(request, waiters).await {
                 tracing::warn!(%error, "lost connection to datapath process");
                 // The next process receives everything again.
@@ -255,12 +241,8 @@ impl Service {
             return Err(ErrorKind::NotConnected.into());
         };
         self.last_id += 1;
-        self.pending
-            .insert(self.last_id, (request.subject, waiters));
-        let message = Request {
-            id: self.last_id,
-            kind: Some(request.kind),
-        };
+        self.pending.insert(self.last_id, (request.subject, waiters));
+        let message = Request { id: self.last_id, kind: Some(request.kind) };
         let descriptors: Vec<_> = request.descriptor.iter().map(|fd| fd.as_fd()).collect();
         channel.send(&message, &descriptors).await
     }
@@ -331,8 +313,7 @@ impl Service {
     fn fail_pending(&mut self, reason: &str) {
         self.channel = None;
         // Old states would be taken for current ones.
-        self.peers
-            .send_if_modified(|known| !std::mem::take(known).is_empty());
+        self.peers.send_if_modified(|known| !std::mem::take(known).is_empty());
         self.retry_at = Instant::now() + self.retry.next_delay(failure::random());
         for (_, (_, waiters)) in self.pending.drain() {
             for waiter in waiters {
@@ -368,8 +349,7 @@ impl Service {
             // them, and status requests are repeated.
             match waiter {
                 Waiter::Status(_) => {
-                    self.send_request(whole(RequestKind::Status(Empty {})), vec![waiter])
-                        .await?;
+                    self.send_request(whole(RequestKind::Status(Empty {})), vec![waiter]).await?;
                 }
                 Waiter::Done(_) | Waiter::Bound(_) => waiter.respond(&ResponseKind::Done(Empty {})),
             }
@@ -394,11 +374,7 @@ impl Service {
         if release == program.release() {
             return Ok(Some(channel));
         }
-        tracing::info!(
-            from = release,
-            to = program.release(),
-            "replacing datapath process"
-        );
+        tracing::info!(from = release, to = program.release(), "replacing datapath process");
         drop(channel);
         let successor = self.start(&program, true).await?;
         let (channel, _) = handshake(successor, &program).await?;
@@ -450,10 +426,7 @@ impl Waiter {
             (Self::Done(reply), _) => drop(reply.send(Ok(()))),
             (Self::Bound(reply), ResponseKind::Bound(bound)) => {
                 let port = |port: u32| u16::try_from(port).unwrap_or_default();
-                let ports = BoundPorts {
-                    udp: port(bound.udp),
-                    tcp: port(bound.tcp),
-                };
+                let ports = BoundPorts { udp: port(bound.udp), tcp: port(bound.tcp) };
                 drop(reply.send(Ok(ports)));
             }
             (Self::Bound(reply), _) => drop(reply.send(Err(refused("the sandbox was removed")))),
@@ -475,11 +448,7 @@ impl Waiter {
 }
 
 fn whole(kind: RequestKind) -> PendingRequest {
-    PendingRequest {
-        subject: Subject::Whole,
-        kind,
-        descriptor: None,
-    }
+    PendingRequest { subject: Subject::Whole, kind, descriptor: None }
 }
 
 async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {

@@ -113,12 +113,7 @@ fn records(
         return Some(names.into_iter().filter_map(record).collect());
     }
     let found = zone.find(&view.networks, &key)?;
-    Some(address_records(
-        queried,
-        question.query_type(),
-        found,
-        random,
-    ))
+    Some(address_records(queried, question.query_type(), found, random))
 }
 
 fn address_records(
@@ -127,10 +122,7 @@ fn address_records(
     found: Found,
     random: &mut impl RngExt,
 ) -> Vec<Record> {
-    let Found {
-        mut addresses,
-        is_virtual,
-    } = found;
+    let Found { mut addresses, is_virtual } = found;
     addresses.retain(|address| match (record_type, address) {
         (RecordType::A, IpAddr::V4(_))
         | (RecordType::AAAA, IpAddr::V6(_))
@@ -138,11 +130,7 @@ fn address_records(
         (_, _) => false,
     });
     addresses.shuffle(random);
-    let ttl = if is_virtual {
-        VIRTUAL_TTL
-    } else {
-        TASK_DNS_TTL_SECS
-    };
+    let ttl = if is_virtual { VIRTUAL_TTL } else { TASK_DNS_TTL_SECS };
     let record = |address| {
         let data = match address {
             IpAddr::V4(address) => RData::A(A(address)),

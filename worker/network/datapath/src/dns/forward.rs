@@ -37,9 +37,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self {
-            all: std::sync::Arc::new(Semaphore::new(QUESTIONS_MAX)),
-        }
+        Self { all: std::sync::Arc::new(Semaphore::new(QUESTIONS_MAX)) }
     }
 }
 
@@ -73,10 +71,8 @@ impl Forwarder {
     #[must_use]
     pub fn new(forwarding: &Forwarding, namespace: &Rc<OwnedFd>, limits: &Limits) -> Self {
         let servers = forwarding.servers.iter().take(SERVERS_MAX);
-        let server = |address: &SocketAddr| Server {
-            address: *address,
-            last_until: Cell::new(None),
-        };
+        let server =
+            |address: &SocketAddr| Server { address: *address, last_until: Cell::new(None) };
         Self {
             servers: servers.map(server).collect(),
             namespace: match forwarding.origin {
@@ -95,9 +91,7 @@ impl Forwarder {
         }
         Some(Permit {
             _own: std::sync::Arc::clone(&self.own).try_acquire_owned().ok()?,
-            _all: std::sync::Arc::clone(&self.limits.all)
-                .try_acquire_owned()
-                .ok()?,
+            _all: std::sync::Arc::clone(&self.limits.all).try_acquire_owned().ok()?,
         })
     }
 
@@ -212,9 +206,8 @@ impl Forwarder {
             None => open()?,
             Some(namespace) => namespace::within(namespace, open)?,
         };
-        let mut stream: TcpStream = tokio::net::TcpSocket::from_std_stream(socket)
-            .connect(server)
-            .await?;
+        let mut stream: TcpStream =
+            tokio::net::TcpSocket::from_std_stream(socket).connect(server).await?;
         let length = u16::try_from(packet.len()).map_err(|_| ErrorKind::InvalidInput)?;
         stream.write_all(&length.to_be_bytes()).await?;
         stream.write_all(packet).await?;
@@ -275,10 +268,7 @@ mod tests {
     #[test]
     fn first_server_is_preferred_again_after_a_pause() {
         let servers = [1, 2, 3].map(|last| SocketAddr::from(([192, 0, 2, last], 53)));
-        let forwarding = Forwarding {
-            servers: servers.to_vec(),
-            ..Forwarding::default()
-        };
+        let forwarding = Forwarding { servers: servers.to_vec(), ..Forwarding::default() };
         let namespace = std::fs::File::open("/proc/self/ns/net").expect("a namespace");
         let forwarder = Forwarder::new(&forwarding, &Rc::new(namespace.into()), &Limits::default());
         let now = Instant::now();

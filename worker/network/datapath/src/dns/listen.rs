@@ -24,19 +24,13 @@ impl Sockets {
             let udp = socket(Type::DGRAM, Protocol::UDP, port)?;
             let tcp = socket(Type::STREAM, Protocol::TCP, port)?;
             tcp.listen(BACKLOG)?;
-            Ok(Self {
-                udp: udp.into(),
-                tcp: tcp.into(),
-            })
+            Ok(Self { udp: udp.into(), tcp: tcp.into() })
         })
     }
 
     /// Returns the bound ports.
     pub fn ports(&self) -> io::Result<BoundPorts> {
-        Ok(BoundPorts {
-            udp: self.udp.local_addr()?.port(),
-            tcp: self.tcp.local_addr()?.port(),
-        })
+        Ok(BoundPorts { udp: self.udp.local_addr()?.port(), tcp: self.tcp.local_addr()?.port() })
     }
 }
 

@@ -38,10 +38,7 @@ pub fn reversed(key: &str) -> Option<IpAddr> {
         for octet in octets.iter_mut().rev() {
             *octet = labels.next()?.parse().ok()?;
         }
-        return labels
-            .next()
-            .is_none()
-            .then(|| Ipv4Addr::from(octets).into());
+        return labels.next().is_none().then(|| Ipv4Addr::from(octets).into());
     }
     let digits = key.strip_suffix(".ip6.arpa")?;
     let mut value = 0_u128;
@@ -53,10 +50,7 @@ pub fn reversed(key: &str) -> Option<IpAddr> {
         }
         value = value << 4 | u128::from(u8::from_str_radix(label, 16).ok()?);
     }
-    labels
-        .next()
-        .is_none()
-        .then(|| Ipv6Addr::from(value).into())
+    labels.next().is_none().then(|| Ipv6Addr::from(value).into())
 }
 
 /// Returns the reverse lookup name of an address.

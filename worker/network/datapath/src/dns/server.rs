@@ -207,11 +207,7 @@ impl Server {
 
     /// Queries answered, forwarded and failed since the start.
     pub fn counts(&self) -> (u64, u64, u64) {
-        let Counts {
-            answered,
-            forwarded,
-            failed,
-        } = &self.shared.counts;
+        let Counts { answered, forwarded, failed } = &self.shared.counts;
         (answered.get(), forwarded.get(), failed.get())
     }
 }

@@ -113,9 +113,7 @@ impl Zone {
     pub fn status(&self) -> BTreeMap<NetworkId, BTreeMap<String, u64>> {
         let set = |(owner, set): (&Rc<str>, &Rc<RecordSet>)| (owner.to_string(), set.fingerprint());
         let networks = self.networks.iter();
-        networks
-            .map(|(id, network)| (*id, network.sets.iter().map(set).collect()))
-            .collect()
+        networks.map(|(id, network)| (*id, network.sets.iter().map(set).collect())).collect()
     }
 
     /// All records, for another process.
@@ -189,10 +187,7 @@ impl NetworkZone {
         wants_tasks: bool,
         down: &HashSet<NodeId>,
     ) -> Found {
-        let mut found = Found {
-            is_virtual: !refs.is_empty(),
-            ..Found::default()
-        };
+        let mut found = Found { is_virtual: !refs.is_empty(), ..Found::default() };
         for record_ref in refs {
             let Some(set) = self.sets.get(&record_ref.owner) else {
                 continue;
@@ -231,11 +226,8 @@ impl NetworkZone {
 fn serving(set: &RecordSet, down: &HashSet<NodeId>) -> Vec<IpAddr> {
     let is_up = |task: &&TaskRecord| task.node.is_none_or(|node| !down.contains(&node));
     let serving = || set.tasks.iter().filter(|task| task.is_serving);
-    let mut addresses: Vec<_> = serving()
-        .filter(is_up)
-        .flat_map(|task| &task.addresses)
-        .copied()
-        .collect();
+    let mut addresses: Vec<_> =
+        serving().filter(is_up).flat_map(|task| &task.addresses).copied().collect();
     if addresses.is_empty() {
         addresses.extend(serving().flat_map(|task| &task.addresses));
     }
@@ -246,28 +238,20 @@ fn names<'s>(
     owner: &'s Rc<str>,
     set: &'s RecordSet,
 ) -> impl Iterator<Item = (String, RecordRef)> + use<'s> {
-    let record_ref = |task| RecordRef {
-        owner: Rc::clone(owner),
-        task,
-    };
+    let record_ref = |task| RecordRef { owner: Rc::clone(owner), task };
     let service = set.names.iter().map(move |name| (name, record_ref(None)));
     let tasks = set.tasks.iter().enumerate().flat_map(move |(index, task)| {
         let record_ref = move |name| (name, record_ref(Some(index)));
         task.names.iter().map(record_ref)
     });
-    service
-        .chain(tasks)
-        .map(|(name, record_ref)| (name.to_lowercase(), record_ref))
+    service.chain(tasks).map(|(name, record_ref)| (name.to_lowercase(), record_ref))
 }
 
 fn addresses<'s>(
     owner: &'s Rc<str>,
     set: &'s RecordSet,
 ) -> impl Iterator<Item = (IpAddr, RecordRef)> + use<'s> {
-    let record_ref = |task| RecordRef {
-        owner: Rc::clone(owner),
-        task,
-    };
+    let record_ref = |task| RecordRef { owner: Rc::clone(owner), task };
     let service = set.virtual_ips.iter();
     let service = service.map(move |address| (*address, record_ref(None)));
     let tasks = set.tasks.iter().enumerate().flat_map(move |(index, task)| {

@@ -30,12 +30,7 @@ impl Alarms {
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
         // SAFETY: an OwnedFd keeps its descriptor open and the same for as long as it lives.
         let timer = unsafe { AsyncFd::register(timer) }?;
-        Ok(Self {
-            pending: BTreeMap::new(),
-            count: 0,
-            timer,
-            set_for: None,
-        })
+        Ok(Self { pending: BTreeMap::new(), count: 0, timer, set_for: None })
     }
 
     pub(super) fn add(&mut self, at: Instant, alarm: TimerEvent) {

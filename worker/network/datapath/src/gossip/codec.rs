@@ -38,12 +38,7 @@ impl foca::Codec<Identity> for Codec {
     type Error = Error;
 
     fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), Error> {
-        let Header {
-            src,
-            src_incarnation,
-            dst,
-            message,
-        } = header;
+        let Header { src, src_incarnation, dst, message } = header;
         let mut bytes = Vec::with_capacity(3 * IDENTITY_BYTES_MAX + 4);
         put_identity(src, &mut bytes);
         bytes.put_u16(*src_incarnation);
@@ -51,22 +46,14 @@ impl foca::Codec<Identity> for Codec {
         let (number, probe, identity) = match message {
             Message::Ping(probe) => (1, Some(*probe), None),
             Message::Ack(probe) => (2, Some(*probe), None),
-            Message::PingReq {
-                target,
-                probe_number,
-            } => (3, Some(*probe_number), Some(target)),
-            Message::IndirectPing {
-                origin,
-                probe_number,
-            } => (4, Some(*probe_number), Some(origin)),
-            Message::IndirectAck {
-                target,
-                probe_number,
-            } => (5, Some(*probe_number), Some(target)),
-            Message::ForwardedAck {
-                origin,
-                probe_number,
-            } => (6, Some(*probe_number), Some(origin)),
+            Message::PingReq { target, probe_number } => (3, Some(*probe_number), Some(target)),
+            Message::IndirectPing { origin, probe_number } => {
+                (4, Some(*probe_number), Some(origin))
+            }
+            Message::IndirectAck { target, probe_number } => (5, Some(*probe_number), Some(target)),
+            Message::ForwardedAck { origin, probe_number } => {
+                (6, Some(*probe_number), Some(origin))
+            }
             Message::Announce => (7, None, None),
             Message::Feed => (8, None, None),
             Message::Gossip => (9, None, None),
@@ -93,22 +80,10 @@ impl foca::Codec<Identity> for Codec {
                 let probe_number = byte(&mut buf)?;
                 let identity = take_identity(&mut buf)?;
                 match number {
-                    3 => Message::PingReq {
-                        target: identity,
-                        probe_number,
-                    },
-                    4 => Message::IndirectPing {
-                        origin: identity,
-                        probe_number,
-                    },
-                    5 => Message::IndirectAck {
-                        target: identity,
-                        probe_number,
-                    },
-                    _ => Message::ForwardedAck {
-                        origin: identity,
-                        probe_number,
-                    },
+                    3 => Message::PingReq { target: identity, probe_number },
+                    4 => Message::IndirectPing { origin: identity, probe_number },
+                    5 => Message::IndirectAck { target: identity, probe_number },
+                    _ => Message::ForwardedAck { origin: identity, probe_number },
                 }
             }
             7 => Message::Announce,
@@ -118,12 +93,7 @@ impl foca::Codec<Identity> for Codec {
             11 => Message::TurnUndead,
             _ => return Err(Error::Meaningless("message")),
         };
-        Ok(Header {
-            src,
-            src_incarnation,
-            dst,
-            message,
-        })
+        Ok(Header { src, src_incarnation, dst, message })
     }
 
     fn encode_member(&mut self, member: &Member<Identity>, buf: impl BufMut) -> Result<(), Error> {
@@ -188,17 +158,12 @@ fn take_identity(buf: &mut impl Buf) -> Result<Identity, Error> {
         _ => return Err(Error::Meaningless("address family")),
     };
     let port = buf.try_get_u16().map_err(|_| Error::Short)?;
-    Ok(Identity::new(
-        node,
-        generation,
-        SocketAddr::new(address, port),
-    ))
+    Ok(Identity::new(node, generation, SocketAddr::new(address, port)))
 }
 
 fn octets<const N: usize>(buf: &mut impl Buf) -> Result<[u8; N], Error> {
     let mut octets = [0; N];
-    buf.try_copy_to_slice(&mut octets)
-        .map_err(|_| Error::Short)?;
+    buf.try_copy_to_slice(&mut octets).map_err(|_| Error::Short)?;
     Ok(octets)
 }
 
@@ -227,22 +192,10 @@ mod tests {
         (0..11_u8, any::<u8>(), identity()).prop_map(|(kind, probe_number, identity)| match kind {
             0 => Message::Ping(probe_number),
             1 => Message::Ack(probe_number),
-            2 => Message::PingReq {
-                target: identity,
-                probe_number,
-            },
-            3 => Message::IndirectPing {
-                origin: identity,
-                probe_number,
-            },
-            4 => Message::IndirectAck {
-                target: identity,
-                probe_number,
-            },
-            5 => Message::ForwardedAck {
-                origin: identity,
-                probe_number,
-            },
+            2 => Message::PingReq { target: identity, probe_number },
+            3 => Message::IndirectPing { origin: identity, probe_number },
+            4 => Message::IndirectAck { target: identity, probe_number },
+            5 => Message::ForwardedAck { origin: identity, probe_number },
             6 => Message::Announce,
             7 => Message::Feed,
             8 => Message::Gossip,

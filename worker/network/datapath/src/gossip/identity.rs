@@ -29,12 +29,7 @@ impl Identity {
     /// Creates the identity of an incarnation.
     #[must_use]
     pub fn new(node: NodeId, generation: u64, address: SocketAddr) -> Self {
-        Self {
-            node,
-            generation,
-            address,
-            renewals: 0,
-        }
+        Self { node, generation, address, renewals: 0 }
     }
 }
 

@@ -65,10 +65,7 @@ impl Keyring {
         packet.push(VERSION);
         packet.extend_from_slice(&key.hint);
         let nonce: [u8; NONCE_BYTES] = random.random();
-        let payload = Payload {
-            msg: content,
-            aad: &packet,
-        };
+        let payload = Payload { msg: content, aad: &packet };
         let sealed = key.cipher.encrypt(&XNonce::from(nonce), payload).ok()?;
         packet.extend_from_slice(&nonce);
         packet.extend_from_slice(&sealed);
@@ -84,10 +81,7 @@ impl Keyring {
         }
         let fits = |key: &&Key| key.hint == header[1..];
         let open = |key: &Key| {
-            let payload = Payload {
-                msg: sealed,
-                aad: header,
-            };
+            let payload = Payload { msg: sealed, aad: header };
             key.cipher.decrypt(&XNonce::from(*nonce), payload).ok()
         };
         self.keys.iter().filter(fits).find_map(open)

@@ -74,10 +74,7 @@ impl Gossip {
         tasks: &TaskTracker,
     ) -> Result<Self, Error> {
         let keys = Keyring::new(&view.keys)?;
-        let listen = |source| Error::Listen {
-            address: view.listen,
-            source,
-        };
+        let listen = |source| Error::Listen { address: view.listen, source };
         let socket = match socket {
             Some(socket) => std::net::UdpSocket::from(socket),
             None => std::net::UdpSocket::bind(view.listen).map_err(listen)?,
@@ -95,14 +92,8 @@ impl Gossip {
         swim.set_peers(&view.peers);
         let (changes, queue) = mpsc::channel(CHANGES_MAX);
         let end = CancellationToken::new();
-        let service = Service {
-            swim,
-            keys,
-            socket,
-            random,
-            alarms: Alarms::new().map_err(listen)?,
-            states,
-        };
+        let service =
+            Service { swim, keys, socket, random, alarms: Alarms::new().map_err(listen)?, states };
         let token = end.clone();
         tasks.spawn_local(async move {
             tokio::select! {

@@ -90,8 +90,7 @@ impl Swim {
             silent: Vec::new(),
             unanswered: None,
         };
-        swim.effects
-            .push(Effect::CallBack(Duration::ZERO, TimerEvent::Call));
+        swim.effects.push(Effect::CallBack(Duration::ZERO, TimerEvent::Call));
         swim
     }
 
@@ -117,17 +116,14 @@ impl Swim {
             return;
         };
         if let Message::Ack(number) = header.message {
-            self.unanswered
-                .take_if(|it| *it == (header.src.node, number));
+            self.unanswered.take_if(|it| *it == (header.src.node, number));
         }
         let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
         // With a new generation, foca ignores packets for the old one, and sends no probes until it
         // applies updates. Nodes that renew together would never hear each other, or notice a failure.
         let sender = foca::Member::new(header.src, header.src_incarnation, foca::State::Alive);
         let updates = (is_valid && header.dst.node == self.node).then_some(sender);
-        let _ = self
-            .foca
-            .apply_many(updates.into_iter(), true, &mut self.runtime);
+        let _ = self.foca.apply_many(updates.into_iter(), true, &mut self.runtime);
         self.collect();
     }
 
@@ -230,8 +226,7 @@ impl Swim {
         }
         if !self.spreads_changes && self.foca.updates_backlog() > 0 {
             self.spreads_changes = true;
-            self.effects
-                .push(Effect::CallBack(CHANGES_PERIOD, TimerEvent::PeerChanges));
+            self.effects.push(Effect::CallBack(CHANGES_PERIOD, TimerEvent::PeerChanges));
         }
     }
 }

@@ -27,10 +27,7 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
             return send_response(channel, request.id, ResponseKind::Refused(reason)).await;
         }
     }
-    let welcome = Hello {
-        protocol: PROTOCOL,
-        release: state.release().to_owned(),
-    };
+    let welcome = Hello { protocol: PROTOCOL, release: state.release().to_owned() };
     send_response(channel, request.id, ResponseKind::Welcome(welcome)).await?;
     let (rank, mut peers) = (state.register_daemon(), state.peers());
     peers.mark_changed();
@@ -65,16 +62,10 @@ async fn handle_request(state: &ProcessState, rank: u64, frame: Frame) -> io::Re
             .handle_request(kind, frame.descriptors)
             .unwrap_or_else(|error| ResponseKind::Refused(format!("{error:#}"))),
     };
-    Ok(Response {
-        id,
-        kind: Some(response),
-    })
+    Ok(Response { id, kind: Some(response) })
 }
 
 async fn send_response(channel: &mut Channel, id: u64, kind: ResponseKind) -> io::Result<()> {
-    let response = Response {
-        id,
-        kind: Some(kind),
-    };
+    let response = Response { id, kind: Some(kind) };
     channel.send(&response, &[]).await
 }

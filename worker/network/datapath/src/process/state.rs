@@ -145,24 +145,16 @@ impl ProcessState {
     fn set_sandbox(&self, sandbox: Sandbox, descriptors: Vec<OwnedFd>) -> Result<ResponseKind> {
         let (id, view) = sandbox.parse()?;
         let mut descriptors = descriptors.into_iter();
-        let namespace = descriptors
-            .next()
-            .context("the sandbox's namespace is missing")?;
+        let namespace = descriptors.next().context("the sandbox's namespace is missing")?;
         let bound = match (descriptors.next(), descriptors.next()) {
             (Some(udp), Some(tcp)) => {
-                let sockets = Sockets {
-                    udp: udp.into(),
-                    tcp: tcp.into(),
-                };
+                let sockets = Sockets { udp: udp.into(), tcp: tcp.into() };
                 self.dns.add(id.clone(), view, namespace, sockets)
             }
             (None, _) | (_, None) => self.dns.set(id.clone(), view, namespace),
         };
         let ports = bound.with_context(|| format!("failed to start DNS in sandbox {id}"))?;
-        Ok(ResponseKind::Bound(Bound {
-            udp: u32::from(ports.udp),
-            tcp: u32::from(ports.tcp),
-        }))
+        Ok(ResponseKind::Bound(Bound { udp: u32::from(ports.udp), tcp: u32::from(ports.tcp) }))
     }
 
     fn set_network(&self, mut message: Network) -> Result<()> {
@@ -220,11 +212,7 @@ impl ProcessState {
     fn status(&self) -> Status {
         let (answered, forwarded, failed) = self.dns.counts();
         let networks = self.dns.zone().borrow().status();
-        let set = |(owner, fingerprint)| Set {
-            owner,
-            fingerprint,
-            ..Set::default()
-        };
+        let set = |(owner, fingerprint)| Set { owner, fingerprint, ..Set::default() };
         let network = |(id, sets): (NetworkId, BTreeMap<String, u64>)| Network {
             id: id.to_string(),
             sets: sets.into_iter().map(set).collect(),
@@ -232,12 +220,7 @@ impl ProcessState {
         };
         let peers = Peers::from(&*self.peers.borrow());
         Status {
-            sandboxes: self
-                .dns
-                .sandboxes()
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
+            sandboxes: self.dns.sandboxes().iter().map(ToString::to_string).collect(),
             networks: networks.into_iter().map(network).collect(),
             peers: Some(peers),
             answered,
@@ -249,28 +232,18 @@ impl ProcessState {
 
     /// Stops serving and returns the state for another process.
     pub(super) fn hand_over(&self) -> Result<Vec<(Request, Vec<OwnedFd>)>> {
-        let request = |kind| Request {
-            id: 0,
-            kind: Some(kind),
-        };
+        let request = |kind| Request { id: 0, kind: Some(kind) };
         let mut items = Vec::new();
         for records in self.dns.zone().borrow().records() {
             // Messages have a size limit; a single set is below it.
-            let NetworkRecords {
-                network,
-                name,
-                sets,
-            } = records;
+            let NetworkRecords { network, name, sets } = records;
             let message = |sets| Network {
                 id: network.to_string(),
                 name: name.clone(),
                 sets,
                 ..Network::default()
             };
-            items.push((
-                request(RequestKind::SetNetwork(message(Vec::new()))),
-                Vec::new(),
-            ));
+            items.push((request(RequestKind::SetNetwork(message(Vec::new()))), Vec::new()));
             for set in &sets {
                 let kind = RequestKind::SetNetwork(message(vec![Set::from(set)]));
                 items.push((request(kind), Vec::new()));

@@ -23,10 +23,7 @@ pub(super) struct Predecessor {
 /// Takes over from the process that listens on `socket`.
 pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result<Predecessor> {
     let stream = fd_socket::connect(socket).with_context(|| {
-        format!(
-            "failed to connect to the process to replace at {}",
-            socket.display()
-        )
+        format!("failed to connect to the process to replace at {}", socket.display())
     })?;
     let mut channel = Channel::new(UnixStream::from_std(stream)?);
     let receive = async {
@@ -35,9 +32,7 @@ pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result
             let frame = channel.receive().await?;
             let frame = frame.context("the process to replace has ended")?;
             match frame.decode::<Response>()?.kind {
-                Some(ResponseKind::Item(Request {
-                    kind: Some(kind), ..
-                })) => {
+                Some(ResponseKind::Item(Request { kind: Some(kind), .. })) => {
                     state.handle_request(kind, frame.descriptors)?;
                 }
                 Some(ResponseKind::HandedOver(_)) => return Ok(()),
@@ -49,9 +44,7 @@ pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result
             }
         }
     };
-    timeout(TIMEOUT, receive)
-        .await
-        .context("the process to replace did not respond in time")??;
+    timeout(TIMEOUT, receive).await.context("the process to replace did not respond in time")??;
     Ok(Predecessor { channel })
 }
 
@@ -65,10 +58,7 @@ impl Predecessor {
 }
 
 async fn send(channel: &mut Channel, kind: RequestKind) -> io::Result<()> {
-    let request = Request {
-        id: 1,
-        kind: Some(kind),
-    };
+    let request = Request { id: 1, kind: Some(kind) };
     channel.send(&request, &[]).await
 }
 
@@ -94,18 +84,13 @@ async fn offer(
     items: &[(Request, Vec<std::os::fd::OwnedFd>)],
     channel: &mut Channel,
 ) -> io::Result<()> {
-    let answer = |kind| Response {
-        id: 0,
-        kind: Some(kind),
-    };
+    let answer = |kind| Response { id: 0, kind: Some(kind) };
     for (request, descriptors) in items {
         let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
         let item = answer(ResponseKind::Item(request.clone()));
         channel.send(&item, &descriptors).await?;
     }
-    channel
-        .send(&answer(ResponseKind::HandedOver(Empty {})), &[])
-        .await?;
+    channel.send(&answer(ResponseKind::HandedOver(Empty {})), &[]).await?;
     let frame = channel.receive().await?;
     let frame = frame.ok_or(io::ErrorKind::UnexpectedEof)?;
     match frame.decode::<Request>()?.kind {

@@ -45,9 +45,7 @@ impl Cable {
 /// Runs `work` and everything it starts in a namespace.
 fn run_in(namespace: &Namespace, work: impl AsyncFnOnce() + Send) {
     let inside = || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(work());
         Ok(())
     };
@@ -88,9 +86,7 @@ async fn status(daemon: &Daemon) -> Option<TunnelStatus> {
 
 /// Whether the other node has responded.
 async fn is_ready(daemon: &Daemon) -> bool {
-    status(daemon)
-        .await
-        .is_some_and(|status| status.ready == [2])
+    status(daemon).await.is_some_and(|status| status.ready == [2])
 }
 
 #[test]
@@ -117,11 +113,7 @@ async fn replace(cable: &Cable) {
     let other = start_other(cable, &keys);
     let machine = Machine::new();
     let daemon = machine.daemon();
-    daemon
-        .handle
-        .set_tunnel(Arc::new(desired(1, &keys)))
-        .await
-        .unwrap();
+    daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
     until("a session", async || is_ready(&daemon).await).await;
     assert!(cable.has_device());
     assert_eq!(status(&daemon).await.unwrap().vnis, [4097]);
@@ -131,11 +123,7 @@ async fn replace(cable: &Cable) {
     let daemon = machine.daemon();
     daemon.handle.complete().await.unwrap();
     assert!(is_ready(&daemon).await && cable.has_device());
-    daemon
-        .handle
-        .set_tunnel(Arc::new(desired(1, &keys)))
-        .await
-        .unwrap();
+    daemon.handle.set_tunnel(Arc::new(desired(1, &keys))).await.unwrap();
     assert!(is_ready(&daemon).await);
     assert_eq!(machine.process(), Some(pid));
 
@@ -151,10 +139,7 @@ async fn replace(cable: &Cable) {
     let (before, device) = (machine.process().unwrap(), cable.device());
     let program = machine.path("next");
     std::fs::copy(PROGRAM, &program).unwrap();
-    let mut file = std::fs::File::options()
-        .append(true)
-        .open(&program)
-        .unwrap();
+    let mut file = std::fs::File::options().append(true).open(&program).unwrap();
     writeln!(file, "next release").unwrap();
     drop(file);
     let daemon = machine.daemon_with(&program);
@@ -162,17 +147,10 @@ async fn replace(cable: &Cable) {
         machine.process().is_some_and(|now| now != before) && is_ready(&daemon).await
     })
     .await;
-    until("the previous process to exit", async || {
-        test_kill_process(before).is_err()
-    })
-    .await;
+    until("the previous process to exit", async || test_kill_process(before).is_err()).await;
     assert_eq!(cable.device(), device, "the same device in its namespace");
 
-    daemon
-        .handle
-        .set_tunnel(Arc::new(DesiredTunnels::default()))
-        .await
-        .unwrap();
+    daemon.handle.set_tunnel(Arc::new(DesiredTunnels::default())).await.unwrap();
     assert_eq!(status(&daemon).await, None);
     assert!(!cable.has_device());
     drop(other);
@@ -194,10 +172,7 @@ fn failed_encrypted_network_does_not_affect_others() {
         two.networks.push(odd);
         let set = |desired| daemon.handle.set_tunnel(Arc::new(desired));
         let error = set(two).await.unwrap_err();
-        assert!(
-            error.to_string().contains("name-with-more-than-15-bytes"),
-            "{error}"
-        );
+        assert!(error.to_string().contains("name-with-more-than-15-bytes"), "{error}");
         assert!(cable.has_device());
         // Another process uses the port.
         set(DesiredTunnels::default()).await.unwrap();

@@ -51,9 +51,7 @@ impl Node {
         };
         let thread = namespace.spawn(move || {
             // The threads of this runtime, and the process they start, are in the namespace too.
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
                 let (handle, service) = Datapath::new(options);
                 sender.send(handle).unwrap();
@@ -65,13 +63,7 @@ impl Node {
             Ok(())
         });
         let handle = receiver.recv().unwrap();
-        Self {
-            machine,
-            peers: handle.peers(),
-            handle,
-            end: Some(end),
-            thread: Some(thread),
-        }
+        Self { machine, peers: handle.peers(), handle, end: Some(end), thread: Some(thread) }
     }
 }
 
@@ -101,12 +93,7 @@ impl Wire {
             node: id(node),
             listen: address(node),
             advertise: address(node),
-            peers: peers
-                .map(|peer| Peer {
-                    node: id(peer),
-                    address: address(peer),
-                })
-                .collect(),
+            peers: peers.map(|peer| Peer { node: id(peer), address: address(peer) }).collect(),
             keys: keys.iter().copied().map(key).collect(),
         }
     }
@@ -190,10 +177,7 @@ async fn key_rotation_keeps_all_nodes_alive() {
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     }
-    assert!(
-        watching.try_join_next().is_none(),
-        "a node was considered dead"
-    );
+    assert!(watching.try_join_next().is_none(), "a node was considered dead");
     // The last keys are in use: a node with only the first ones is ignored.
     wire.set(0, &[1]).await;
     wire.wait(0, &[1, 2], Liveness::Down).await;
@@ -207,11 +191,7 @@ async fn address_of_another_host_is_rejected() {
     let wire = Wire::new(1);
     let mut view = wire.view(0, &[1]);
     view.listen = "10.98.0.1:7946".parse().unwrap();
-    let error = wire.nodes[0]
-        .handle
-        .set_gossip(view.clone())
-        .await
-        .unwrap_err();
+    let error = wire.nodes[0].handle.set_gossip(view.clone()).await.unwrap_err();
     assert!(error.to_string().contains("10.98.0.1:7946"), "{error}");
     view.listen = address(0);
     view.keys = vec![GossipKey(vec![1; 3].into())];

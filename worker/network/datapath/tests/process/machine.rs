@@ -36,9 +36,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new() -> Self {
-        Self {
-            dir: tempfile::tempdir().unwrap(),
-        }
+        Self { dir: tempfile::tempdir().unwrap() }
     }
 
     pub(crate) fn socket(&self) -> PathBuf {
@@ -64,11 +62,7 @@ impl Machine {
         let shutdown = CancellationToken::new();
         let mut tasks = JoinSet::new();
         tasks.spawn(service.run(shutdown.clone()));
-        Daemon {
-            handle,
-            shutdown,
-            tasks,
-        }
+        Daemon { handle, shutdown, tasks }
     }
 
     pub(crate) fn daemon(&self) -> Daemon {
@@ -118,10 +112,7 @@ impl Daemon {
 
 pub(crate) fn view(networks: &[u128]) -> SandboxView {
     SandboxView {
-        networks: networks
-            .iter()
-            .map(|n| NetworkId::from_number(*n))
-            .collect(),
+        networks: networks.iter().map(|n| NetworkId::from_number(*n)).collect(),
         dns_port: 53,
         ..SandboxView::default()
     }
@@ -132,10 +123,7 @@ pub(crate) fn records(network: u128, name: &str, service: &str, tasks: u8) -> Ne
     let n = u8::try_from(network).unwrap();
     let task = |i: u8| TaskRecord {
         names: vec![format!("{service}.{i}")],
-        addresses: vec![
-            [10, n, 1, i].into(),
-            IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 1, i.into()]),
-        ],
+        addresses: vec![[10, n, 1, i].into(), IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 1, i.into()])],
         node: None,
         is_serving: true,
     };
@@ -166,9 +154,7 @@ pub(crate) fn query(name: &str, record_type: RecordType) -> Message {
 pub(crate) fn resolve(namespace: &OwnedFd, query: &Message) -> Message {
     let socket = within(namespace, || UdpSocket::bind("127.0.0.1:0")).unwrap();
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    socket
-        .send_to(&query.to_vec().unwrap(), "127.0.0.11:53")
-        .unwrap();
+    socket.send_to(&query.to_vec().unwrap(), "127.0.0.11:53").unwrap();
     let mut packet = [0; 4096];
     let (length, from) = uninterrupted(|| socket.recv_from(&mut packet)).unwrap();
     assert_eq!(from, "127.0.0.11:53".parse().unwrap());
@@ -181,9 +167,7 @@ pub(crate) fn resolve_tcp(namespace: &OwnedFd, query: &Message) -> Message {
     let mut stream = within(namespace, || TcpStream::connect("127.0.0.11:53")).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let packet = query.to_vec().unwrap();
-    stream
-        .write_all(&u16::try_from(packet.len()).unwrap().to_be_bytes())
-        .unwrap();
+    stream.write_all(&u16::try_from(packet.len()).unwrap().to_be_bytes()).unwrap();
     stream.write_all(&packet).unwrap();
     let mut length = [0; 2];
     stream.read_exact(&mut length).unwrap();
@@ -198,11 +182,7 @@ pub(crate) fn addresses(namespace: &OwnedFd, name: &str) -> Vec<String> {
 }
 
 pub(crate) fn data(reply: &Message) -> Vec<String> {
-    let mut data: Vec<_> = reply
-        .answers
-        .iter()
-        .map(|record| record.data.to_string())
-        .collect();
+    let mut data: Vec<_> = reply.answers.iter().map(|record| record.data.to_string()).collect();
     data.sort();
     data
 }

@@ -25,18 +25,12 @@ async fn names_are_resolved_in_the_sandbox() {
     daemon.add("a", &[1], &namespace).await;
     assert_eq!(addresses(&namespace, "web"), ["10.1.0.1"]);
     assert_eq!(addresses(&namespace, "WEB.front."), ["10.1.0.1"]);
-    assert_eq!(
-        addresses(&namespace, "tasks.web"),
-        ["10.1.1.1", "10.1.1.2", "10.1.1.3"]
-    );
+    assert_eq!(addresses(&namespace, "tasks.web"), ["10.1.1.1", "10.1.1.2", "10.1.1.3"]);
     assert_eq!(addresses(&namespace, "web.2"), ["10.1.1.2"]);
     let reply = resolve(&namespace, &query("web", RecordType::AAAA));
     assert_eq!(reply.metadata.response_code, ResponseCode::NoError);
     assert!(reply.answers.is_empty());
-    assert_eq!(
-        data(&resolve(&namespace, &query("web.1", RecordType::AAAA))),
-        ["fd00::1:1"]
-    );
+    assert_eq!(data(&resolve(&namespace, &query("web.1", RecordType::AAAA))), ["fd00::1:1"]);
     let pointer = query("1.0.1.10.in-addr.arpa", RecordType::PTR);
     assert_eq!(data(&resolve(&namespace, &pointer)), ["web.front."]);
     assert_eq!(data(&resolve_tcp(&namespace, &pointer)), ["web.front."]);
@@ -81,23 +75,12 @@ async fn names_are_visible_only_on_their_network() {
     daemon.add("a", &[1], &a).await;
     daemon.add("b", &[2], &b).await;
     let code = |namespace, name: &str, record_type| {
-        resolve(namespace, &query(name, record_type))
-            .metadata
-            .response_code
+        resolve(namespace, &query(name, record_type)).metadata.response_code
     };
     assert_eq!(addresses(&a, "web"), ["10.1.0.1"]);
     assert_eq!(addresses(&b, "db"), ["10.2.0.1"]);
-    for (namespace, name) in [
-        (&a, "db"),
-        (&a, "db.back"),
-        (&b, "web"),
-        (&b, "tasks.web.front"),
-    ] {
-        assert_eq!(
-            code(namespace, name, RecordType::A),
-            ResponseCode::ServFail,
-            "{name}"
-        );
+    for (namespace, name) in [(&a, "db"), (&a, "db.back"), (&b, "web"), (&b, "tasks.web.front")] {
+        assert_eq!(code(namespace, name, RecordType::A), ResponseCode::ServFail, "{name}");
     }
     let pointer = "1.0.2.10.in-addr.arpa";
     assert_eq!(code(&a, pointer, RecordType::PTR), ResponseCode::ServFail);
@@ -105,11 +88,7 @@ async fn names_are_visible_only_on_their_network() {
     // A sandbox that joins a network resolves its names immediately.
     daemon.add("a", &[1, 2], &a).await;
     assert_eq!(addresses(&a, "db"), ["10.2.0.1"]);
-    daemon
-        .handle
-        .remove_network(types::NetworkId::from_number(2))
-        .await
-        .unwrap();
+    daemon.handle.remove_network(types::NetworkId::from_number(2)).await.unwrap();
     assert_eq!(code(&a, "db", RecordType::A), ResponseCode::ServFail);
 }
 
@@ -151,16 +130,10 @@ async fn other_names_are_forwarded_to_host_nameservers() {
     let namespace = new_namespace();
     let (server, port) = outside([192, 0, 2, 7], "");
     // No server listens at the first address.
-    let closed = UdpSocket::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
+    let closed = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let servers = vec![closed, ([127, 0, 0, 1], port).into()];
-    let forwarding = |origin| Forwarding {
-        servers: servers.clone(),
-        origin,
-        keeps_single_labels: false,
-    };
+    let forwarding =
+        |origin| Forwarding { servers: servers.clone(), origin, keeps_single_labels: false };
     let mut seen = view(&[1]);
     seen.forwarding = forwarding(QueryNamespace::Node);
     daemon.add_with("a", seen.clone(), &namespace).await;
@@ -184,10 +157,8 @@ async fn failure_for_one_name_does_not_change_the_order_of_servers() {
     let machine = Machine::new();
     let daemon = machine.daemon();
     let namespace = new_namespace();
-    let (internal, public) = (
-        outside([10, 0, 0, 7], "broken.example."),
-        outside([192, 0, 2, 7], ""),
-    );
+    let (internal, public) =
+        (outside([10, 0, 0, 7], "broken.example."), outside([192, 0, 2, 7], ""));
     let mut seen = view(&[1]);
     let ports = [internal.1, public.1];
     seen.forwarding.servers = ports.map(|port| ([127, 0, 0, 1], port).into()).to_vec();
@@ -215,15 +186,10 @@ async fn port_conflict_is_reported() {
     let set = |port| {
         let mut view = view(&[1]);
         view.dns_port = port;
-        daemon
-            .handle
-            .set_sandbox("a".parse().unwrap(), Arc::clone(&namespace), view)
+        daemon.handle.set_sandbox("a".parse().unwrap(), Arc::clone(&namespace), view)
     };
     let error = set(53).await.unwrap_err().to_string();
-    assert!(
-        error.contains("sandbox a") && error.contains("in use"),
-        "{error}"
-    );
+    assert!(error.contains("sandbox a") && error.contains("in use"), "{error}");
     // A sandbox that redirects port 53 uses another port.
     let ports = set(0).await.unwrap();
     assert!(ports.udp != 53 && ports.udp != 0);
@@ -258,15 +224,7 @@ async fn dig_resolves_names() {
         String::from_utf8(output.stdout).unwrap()
     };
     let response = tokio::task::spawn_blocking(move || {
-        [
-            dig("web A"),
-            dig("+tcp web A"),
-            dig("-x 10.1.1.2"),
-            dig("web AAAA"),
-        ]
+        [dig("web A"), dig("+tcp web A"), dig("-x 10.1.1.2"), dig("web AAAA")]
     });
-    assert_eq!(
-        response.await.unwrap(),
-        ["10.1.0.1\n", "10.1.0.1\n", "web.2.front.\n", ""]
-    );
+    assert_eq!(response.await.unwrap(), ["10.1.0.1\n", "10.1.0.1\n", "web.2.front.\n", ""]);
 }

@@ -61,15 +61,9 @@ async fn child_daemon_that_is_killed() {
     let serve = service.run(tokio_util::sync::CancellationToken::new());
     let configure = async {
         let namespace = Arc::new(std::fs::File::open(namespace).unwrap().into());
-        handle
-            .set_network(records(1, "front", "web", 1))
-            .await
-            .unwrap();
+        handle.set_network(records(1, "front", "web", 1)).await.unwrap();
         let view = crate::machine::view(&[1]);
-        handle
-            .set_sandbox("a".parse().unwrap(), namespace, view)
-            .await
-            .unwrap();
+        handle.set_sandbox("a".parse().unwrap(), namespace, view).await.unwrap();
         std::future::pending::<()>().await;
     };
     tokio::join!(serve, configure);
@@ -124,10 +118,7 @@ async fn new_process_receives_complete_configuration() {
     for signal in [Signal::KILL, Signal::TERM] {
         let pid = machine.process().unwrap();
         kill_process(pid, signal).unwrap();
-        until("a new process", async || {
-            machine.process().is_some_and(|new| new != pid)
-        })
-        .await;
+        until("a new process", async || machine.process().is_some_and(|new| new != pid)).await;
         until("its sandbox", async || {
             let status = daemon.handle.status().await;
             status.is_ok_and(|status| status.is_some_and(|status| status.sandboxes.len() == 1))
@@ -166,22 +157,13 @@ async fn upgrade_loses_no_query() {
         let before = machine.process().unwrap();
         let program = machine.path(&format!("release{release}"));
         std::fs::copy(PROGRAM, &program).unwrap();
-        let mut file = std::fs::File::options()
-            .append(true)
-            .open(&program)
-            .unwrap();
+        let mut file = std::fs::File::options().append(true).open(&program).unwrap();
         writeln!(file, "release {release}").unwrap();
         let daemon = machine.daemon_with(&program);
         let status = daemon.handle.status().await.unwrap().unwrap();
         assert_eq!(status.sandboxes.len(), 1);
-        until("the successor", async || {
-            machine.process().is_some_and(|now| now != before)
-        })
-        .await;
-        until("the previous process to exit", async || {
-            test_kill_process(before).is_err()
-        })
-        .await;
+        until("the successor", async || machine.process().is_some_and(|now| now != before)).await;
+        until("the previous process to exit", async || test_kill_process(before).is_err()).await;
         daemon.stop().await;
     }
     stop.store(true, Ordering::Relaxed);

@@ -16,15 +16,10 @@ const TABLE: &str = "swarm-test";
 fn ruleset(numbers: &[u16]) -> Ruleset {
     let mut ruleset = Ruleset::default();
     let table = ruleset.table(Family::V4, TABLE);
-    let key = Format {
-        print_as: print_as::PORT,
-        length: 2,
-    };
+    let key = Format { print_as: print_as::PORT, length: 2 };
     let value = ValueShape::Nothing;
-    let elements = numbers
-        .iter()
-        .map(|number| (number.to_be_bytes().to_vec(), Value::Nothing))
-        .collect();
+    let elements =
+        numbers.iter().map(|number| (number.to_be_bytes().to_vec(), Value::Nothing)).collect();
     table.map("ports", Shape { key, value }, elements);
     let rule = Expressions::default().verdict(Verdict::Accept);
     let hook = Hook::new("filter", Hook::OUTPUT, 0);
@@ -46,27 +41,18 @@ fn only_differences_are_changed() {
     assert_eq!(difference(&ruleset(&[1, 2]), &ruleset(&[1, 2])), []);
     let table = (Family::V4, TABLE.to_owned());
     let map = || "ports".to_owned();
-    let change = |what| TableChange {
-        table: table.clone(),
-        what,
-    };
+    let change = |what| TableChange { table: table.clone(), what };
     assert_eq!(
         difference(&ruleset(&[1, 2]), &ruleset(&[2, 3])),
         [
             change(Operation::RemoveElements(map(), vec![vec![0, 1]])),
-            change(Operation::AddElements(
-                map(),
-                vec![(vec![0, 3], Value::Nothing)]
-            )),
+            change(Operation::AddElements(map(), vec![(vec![0, 3], Value::Nothing)])),
         ]
     );
     // The hook of a chain is immutable: the table is recreated.
     let mut moved = ruleset(&[]);
     let chain = moved.table(Family::V4, TABLE).chains.get_mut("output");
-    chain
-        .and_then(|chain| chain.hook.as_mut())
-        .expect("a hook")
-        .priority = 7;
+    chain.and_then(|chain| chain.hook.as_mut()).expect("a hook").priority = 7;
     let changes = difference(&ruleset(&[]), &moved);
     assert_eq!(changes[0].what, Operation::DropTable);
     assert_eq!(changes[1].what, Operation::AddTable);
@@ -106,9 +92,7 @@ fn failed_step_reverts_transaction_and_is_reported() {
     let mut socket = namespace.socket();
     let before = ruleset(&[1, 2]);
     let changes = difference(&Ruleset::default(), &before);
-    encode(&changes)
-        .commit(&mut socket)
-        .expect("a good transaction");
+    encode(&changes).commit(&mut socket).expect("a good transaction");
     assert_eq!(dump::read(&mut socket, &[TABLE]).expect("readable"), before);
 
     // Removes everything, recreates most of it, and then adds an element to a missing map.
@@ -120,9 +104,7 @@ fn failed_step_reverts_transaction_and_is_reported() {
         what: Operation::AddElements("missing".to_owned(), elements),
     });
     changes.extend(difference(&before, &ruleset(&[1, 2, 6])));
-    let error = encode(&changes)
-        .commit(&mut socket)
-        .expect_err("no such map");
+    let error = encode(&changes).commit(&mut socket).expect_err("no such map");
     let Error::Rejected { step, source, .. } = &error else {
         panic!("{error:?}");
     };
@@ -132,9 +114,7 @@ fn failed_step_reverts_transaction_and_is_reported() {
 
     // The socket still works.
     let changes = difference(&before, &ruleset(&[7]));
-    encode(&changes)
-        .commit(&mut socket)
-        .expect("a good transaction");
+    encode(&changes).commit(&mut socket).expect("a good transaction");
     let found = dump::read(&mut socket, &[TABLE]).expect("readable");
     assert_eq!(found, ruleset(&[7]));
 }

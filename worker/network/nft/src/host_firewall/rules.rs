@@ -78,10 +78,7 @@ fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         networks.insert(key, Value::Goto(name));
     }
     let shape = Shape {
-        key: Format {
-            print_as: print_as::INTEGER,
-            length: 3,
-        },
+        key: Format { print_as: print_as::INTEGER, length: 3 },
         value: ValueShape::Verdict,
     };
     table.map(VXLAN_NETWORKS, shape, networks);
@@ -150,10 +147,7 @@ fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         rule.interface_prefix(Register(0), Meta::OutputName, Compare::Different, prefix)
     };
     // The table of the routing mesh decides about packets to containers.
-    let to_named = policy
-        .named_bridges
-        .iter()
-        .map(|bridge| named(Meta::OutputName, bridge));
+    let to_named = policy.named_bridges.iter().map(|bridge| named(Meta::OutputName, bridge));
     let mut rules: Vec<Expressions> = to_named.map(|rule| rule.verdict(Verdict::Accept)).collect();
     let from_containers = of_containers(Meta::InputName, policy);
     rules.extend(from_containers.map(|rule| leaves(rule).verdict(Verdict::Goto(CONTAINERS_OUT))));
@@ -167,9 +161,8 @@ fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         let from_others = begins(Meta::InputName, Compare::Different, prefix);
         rules.push(leaves(from_others).verdict(Verdict::Goto(FOREIGN)));
         let routed = from.iter();
-        let mut foreign: Vec<_> = routed
-            .map(|interface| coming_from(interface).verdict(Verdict::Accept))
-            .collect();
+        let mut foreign: Vec<_> =
+            routed.map(|interface| coming_from(interface).verdict(Verdict::Accept)).collect();
         foreign.extend(bridges.iter().map(|bridge| {
             coming_from(bridge)
                 .interface(Register(0), Meta::OutputName, Compare::Equal, bridge)
@@ -256,10 +249,7 @@ fn add_addresses(layout: Layout, table: &mut Table, name: &str, addresses: &BTre
         .filter(|address| family_of(**address) == layout.family)
         .map(|address| (address_bytes(*address), Value::Nothing));
     let shape = Shape {
-        key: Format {
-            print_as: layout.print_as,
-            length: layout.address_length,
-        },
+        key: Format { print_as: layout.print_as, length: layout.address_length },
         value: ValueShape::Nothing,
     };
     table.map(name, shape, elements.collect());

@@ -314,10 +314,7 @@ fn forward(bridges: &NodeBridges) -> Vec<Expressions> {
             .verdict(Verdict::Accept),
     );
     rules.push(is_translated(Expressions::default(), Register(0)).verdict(Verdict::Accept));
-    for Outbound {
-        bridge, isolated, ..
-    } in &bridges.outbound
-    {
+    for Outbound { bridge, isolated, .. } in &bridges.outbound {
         if *isolated {
             let within = match_output(match_input(bridge), Compare::Equal, bridge);
             rules.push(within.verdict(Verdict::Drop));
@@ -344,9 +341,11 @@ fn routed_between_tasks(ingress: &str, own_mac: &[u8]) -> [Expressions; 2] {
         .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
         .equals(Register(0), own_mac);
     // The node also receives frames for the MAC addresses of the bridge's ports.
-    let to_port = from_task()
-        .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 2)
-        .compare(Register(0), Compare::Different, &NODE_MAC_PREFIX);
+    let to_port = from_task().payload(Register(0), Header::Link, ETHERNET_DESTINATION, 2).compare(
+        Register(0),
+        Compare::Different,
+        &NODE_MAC_PREFIX,
+    );
     [to_bridge, to_port].map(|rule| rule.counter().verdict(Verdict::Drop))
 }
 
@@ -362,10 +361,7 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
     if layout.family == Family::V4 {
         // Connections from the node to its own port at 127.0.0.1, to which containers could not
         // reply.
-        let loopback = Subnet {
-            address: [127, 0, 0, 0].into(),
-            prefix_bits: 8,
-        };
+        let loopback = Subnet { address: [127, 0, 0, 0].into(), prefix_bits: 8 };
         let rule = coming_from(layout, translated.clone(), loopback);
         rules.push(match_output(rule, Compare::Different, "lo").masquerade());
     }

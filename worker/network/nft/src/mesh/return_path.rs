@@ -148,10 +148,8 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
     let mangle = hook("filter", Hook::PREROUTING, PRIORITY_MANGLE);
     inet.chain("remember", mangle, vec![remember]);
 
-    let mut call_there: Vec<_> = sends_from
-        .iter()
-        .map(|address| call_udp_at(interface, *address))
-        .collect();
+    let mut call_there: Vec<_> =
+        sends_from.iter().map(|address| call_udp_at(interface, *address)).collect();
     call_there.extend(NODE_ADDRESSES.map(|subnet| call_tcp_by_node(interface, subnet)));
     let translate = hook("nat", Hook::PREROUTING, PRIORITY_TRANSLATE);
     inet.chain("call", translate, call_there);
@@ -166,9 +164,8 @@ fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Rules
 
     // The reply to a handshake uses another route than later packets, whose MTU may be larger than
     // that between the nodes.
-    let fit = Expressions::default()
-        .connection(Register(0), Connection::Mark)
-        .any_bit(Register(0), MARK);
+    let fit =
+        Expressions::default().connection(Register(0), Connection::Mark).any_bit(Register(0), MARK);
     let mangle = hook("filter", Hook::POSTROUTING, PRIORITY_MANGLE);
     inet.chain("fit", mangle, vec![clamp_handshake(fit)]);
 
@@ -195,10 +192,7 @@ fn reply_chain(interface: &str, reply_hook: ReplyHook) -> (Hook, Vec<Expressions
             ("lo", Hook::INGRESS, rules.to_vec())
         }
     };
-    let device = Hook {
-        device: Some(device.to_owned()),
-        ..Hook::new("filter", number, 0)
-    };
+    let device = Hook { device: Some(device.to_owned()), ..Hook::new("filter", number, 0) };
     (device, address)
 }
 
@@ -209,11 +203,7 @@ fn forward_to_node(interface: u32, like: IpAddr) -> Expressions {
         .any_bit(Register(0), MARK)
         .constant(Register(0), &[0; 16])
         .meta(Register(0), Meta::Mark)
-        .bits(
-            Register(0),
-            &(!MARK).to_ne_bytes(),
-            &NEIGHBOR_PREFIX.to_ne_bytes(),
-        )
+        .bits(Register(0), &(!MARK).to_ne_bytes(), &NEIGHBOR_PREFIX.to_ne_bytes())
         .swap(Register(0), true)
         .constant(Register(4), &interface.to_ne_bytes())
         .forward_to_neighbor(Register(4), Register(0), family_of(like).number())

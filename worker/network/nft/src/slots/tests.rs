@@ -40,16 +40,9 @@ fn slots_are_proportional_and_interleaved() {
     let slots = super::slots(&service, 0);
     assert!(slots.len() <= SLOTS_MAX);
     assert!(slots.contains(&backend(2)));
-    let service = Service::new(
-        [5, 1, 1]
-            .iter()
-            .zip(1..)
-            .map(|(w, n)| backend(n).with_weight(*w)),
-    );
-    let longest = super::slots(&service, 0)
-        .chunk_by(|a, b| a.address == b.address)
-        .map(<[_]>::len)
-        .max();
+    let service = Service::new([5, 1, 1].iter().zip(1..).map(|(w, n)| backend(n).with_weight(*w)));
+    let longest =
+        super::slots(&service, 0).chunk_by(|a, b| a.address == b.address).map(<[_]>::len).max();
     assert!(longest <= Some(2), "slots are interleaved");
 }
 
@@ -85,10 +78,7 @@ fn sticky_tables_are_balanced() {
         let counts = counts(&slots);
         let (least, most) = (counts.values().min(), counts.values().max());
         assert_eq!(counts.len(), usize::from(count));
-        assert!(
-            most.copied() <= least.map(|least| least + 1),
-            "{count}: {counts:?}"
-        );
+        assert!(most.copied() <= least.map(|least| least + 1), "{count}: {counts:?}");
     }
 }
 

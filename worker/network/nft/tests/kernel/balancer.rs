@@ -56,12 +56,7 @@ impl Scene {
             (vip(V6), Service::new([v6(1), v6(2), v6(3)])),
         ]))?;
         let _network = network;
-        Ok(Some(Self {
-            client,
-            backends,
-            balancer,
-            _network,
-        }))
+        Ok(Some(Self { client, backends, balancer, _network }))
     }
 
     fn set(&mut self, address: &str, service: Service) -> Result<swarm_nft::Applied> {
@@ -89,15 +84,9 @@ fn connections_are_distributed_round_robin() -> Result<()> {
         assert_eq!(counts.values().copied().collect::<Vec<_>>(), [10, 10, 10]);
     }
     // The server sees the client's address.
-    assert_eq!(
-        scene.client.request("10.0.0.201:80")?.1,
-        IpAddr::from([10, 0, 0, 11])
-    );
+    assert_eq!(scene.client.request("10.0.0.201:80")?.1, IpAddr::from([10, 0, 0, 11]));
     // All ports are balanced, and ping too. The backend itself rejects closed ports.
-    let refused = scene
-        .client
-        .request("10.0.0.201:81")
-        .expect_err("no server");
+    let refused = scene.client.request("10.0.0.201:81").expect_err("no server");
     assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused));
     if has_program("ping") {
         scene.client.run("ping", "-c1 -W3 10.0.0.201")?;
@@ -115,19 +104,12 @@ fn udp_flows_move_from_removed_backend() -> Result<()> {
     for _ in 0..5 {
         assert_eq!(request_udp(&socket)?.0, first, "a flow keeps its backend");
     }
-    let index = LABELS
-        .iter()
-        .position(|label| *label == first)
-        .expect("one of ours");
+    let index = LABELS.iter().position(|label| *label == first).expect("one of ours");
     let mut service = scene.balancer.services()[&vip(V4)].clone();
     service.backends[index].weight = 0;
     let applied = scene.set(V4, service.clone())?;
     assert_eq!(applied.flows_forgotten, 0);
-    assert_eq!(
-        request_udp(&socket)?.0,
-        first,
-        "flows to draining backends continue"
-    );
+    assert_eq!(request_udp(&socket)?.0, first, "flows to draining backends continue");
     service.backends.remove(index);
     let applied = scene.set(V4, service)?;
     assert_eq!(applied.flows_forgotten, 1);
@@ -158,10 +140,7 @@ fn connections_to_draining_backend_continue() -> Result<()> {
     };
     let mut conversation = scene.client.connect("10.0.0.201:80")?;
     let (label, _) = conversation.request()?;
-    let index = LABELS
-        .iter()
-        .position(|known| *known == label)
-        .expect("one of ours");
+    let index = LABELS.iter().position(|known| *known == label).expect("one of ours");
     let mut service = scene.balancer.services()[&vip(V4)].clone();
     service.backends[index].weight = 0;
     scene.set(V4, service.clone())?;
@@ -185,12 +164,7 @@ fn connections_to_removed_backend_are_reset() -> Result<()> {
     scene.set(V4, Service::new([v4(1)]))?;
     scene.set(V6, Service::new([v6(1)]))?;
     let mut waiting = Vec::new();
-    for to in [
-        "10.0.0.201:80",
-        "[fd00::c8]:80",
-        "10.0.0.1:80",
-        "[fd00::1]:80",
-    ] {
+    for to in ["10.0.0.201:80", "[fd00::c8]:80", "10.0.0.1:80", "[fd00::1]:80"] {
         let mut conversation = scene.client.connect(to)?;
         assert_eq!(conversation.request()?.0, "one");
         waiting.push((to, conversation));
@@ -247,10 +221,7 @@ fn service_without_backends_rejects_connections() -> Result<()> {
     };
     scene.set(V4, Service::default())?;
     scene.set(V6, Service::new([v6(1).with_weight(0)]))?;
-    for (tcp, udp) in [
-        ("10.0.0.201:80", "10.0.0.201:9"),
-        ("[fd00::c8]:80", "[fd00::c8]:9"),
-    ] {
+    for (tcp, udp) in [("10.0.0.201:80", "10.0.0.201:9"), ("[fd00::c8]:80", "[fd00::c8]:9")] {
         let refused = scene.client.request(tcp).expect_err("no backend");
         assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused));
         // The kernel reports the rejection to a local sender in another way.
@@ -275,9 +246,7 @@ fn sticky_clients_keep_their_backend() -> Result<()> {
     let mut seen = std::collections::BTreeSet::new();
     for number in 100..130 {
         scene.client.ip("addr flush dev eth0 scope global")?;
-        scene
-            .client
-            .ip(&format!("addr add 10.0.0.{number}/24 dev eth0"))?;
+        scene.client.ip(&format!("addr add 10.0.0.{number}/24 dev eth0"))?;
         seen.insert(scene.client.request("10.0.0.201:80")?.0);
     }
     assert_eq!(seen.len(), 3);
@@ -289,10 +258,7 @@ fn connections_follow_weights() -> Result<()> {
     let Some(mut scene) = Scene::new()? else {
         return Ok(());
     };
-    scene.set(
-        V4,
-        Service::new([v4(1).with_weight(30), v4(2).with_weight(10)]),
-    )?;
+    scene.set(V4, Service::new([v4(1).with_weight(30), v4(2).with_weight(10)]))?;
     let counts = scene.counts("10.0.0.201:80", 40)?;
     assert_eq!(counts.get("one"), Some(&30), "{counts:?}");
     assert_eq!(counts.get("two"), Some(&10), "{counts:?}");
@@ -310,10 +276,7 @@ fn task_reaches_itself_through_the_vip() -> Result<()> {
         (vip(V4), Service::new([v4(1)])),
         (vip(V6), Service::new([v6(1)])),
     ]))?;
-    assert_eq!(
-        one.request("10.0.0.201:80")?,
-        ("one".to_owned(), IpAddr::from([10, 0, 0, 1]))
-    );
+    assert_eq!(one.request("10.0.0.201:80")?, ("one".to_owned(), IpAddr::from([10, 0, 0, 1])));
     assert_eq!(one.request("[fd00::c8]:80")?.0, "one");
     Ok(())
 }
@@ -326,9 +289,7 @@ fn backend_port_can_differ() -> Result<()> {
     let address: IpAddr = V4.parse()?;
     let tcp = Frontend::port(address, Protocol::Tcp, 8080);
     let service = Service::new([v4(3).with_port(80)]);
-    scene
-        .balancer
-        .change(BTreeMap::from([(tcp, Some(service))]))?;
+    scene.balancer.change(BTreeMap::from([(tcp, Some(service))]))?;
     assert_eq!(scene.client.request("10.0.0.201:8080")?.0, "three");
     // The same port number of another protocol is not published.
     let refused = request_udp(&scene.client.udp("10.0.0.201:8080")?).expect_err("only tcp");

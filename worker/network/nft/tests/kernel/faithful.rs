@@ -20,11 +20,7 @@ fn frontend() -> impl Strategy<Value = Frontend> {
             Ipv6Addr::new(0xfd96, 0, 0, 0, 0, 0, 0, last.into()).into()
         }
     });
-    let protocol = prop_oneof![
-        Just(Protocol::Tcp),
-        Just(Protocol::Udp),
-        Just(Protocol::Sctp)
-    ];
+    let protocol = prop_oneof![Just(Protocol::Tcp), Just(Protocol::Udp), Just(Protocol::Sctp)];
     (address, proptest::option::of((protocol, 1u16..4))).prop_map(|(address, port)| match port {
         Some((protocol, number)) => Frontend::port(address, protocol, number),
         None => Frontend::address(address),
@@ -38,19 +34,11 @@ fn service(frontend: Frontend) -> impl Strategy<Value = Service> {
             IpAddr::V4(_) => Ipv4Addr::new(10, 97, 0, last).into(),
             IpAddr::V6(_) => Ipv6Addr::new(0xfd97, 0, 0, 0, 0, 0, 0, last.into()).into(),
         };
-        Backend {
-            address,
-            port: frontend.port.map(|_| 8000 + u16::from(last)),
-            weight,
-            is_local,
-        }
+        Backend { address, port: frontend.port.map(|_| 8000 + u16::from(last)), weight, is_local }
     });
     let backends = proptest::collection::vec(backend, 0..6);
     (backends, any::<bool>(), any::<bool>()).prop_map(|(backends, is_sticky, prefers_local)| {
-        let service = Service {
-            prefers_local,
-            ..Service::new(backends)
-        };
+        let service = Service { prefers_local, ..Service::new(backends) };
         if is_sticky { service.sticky() } else { service }
     })
 }
@@ -95,11 +83,8 @@ fn kernel_state_matches_after_random_changes() -> Result<()> {
         return Ok(());
     }
     let namespace = Namespace::new()?;
-    let config = Config {
-        cases: short_or_long(10, 40),
-        failure_persistence: None,
-        ..Config::default()
-    };
+    let config =
+        Config { cases: short_or_long(10, 40), failure_persistence: None, ..Config::default() };
     let steps = proptest::collection::vec(step(), 1..12);
     TestRunner::new(config).run(&steps, |steps| {
         follow(&namespace, steps).map_err(|error| TestCaseError::fail(format!("{error:#}")))
@@ -137,10 +122,7 @@ fn follow(namespace: &Namespace, steps: Vec<Step>) -> Result<()> {
                 balancer.repair()?;
             }
         }
-        anyhow::ensure!(
-            *balancer.services() == wanted,
-            "the balancer has different records"
-        );
+        anyhow::ensure!(*balancer.services() == wanted, "the balancer has different records");
         let difference = balancer.verify()?;
         anyhow::ensure!(difference.is_empty(), "{difference:?}");
     }
@@ -169,17 +151,11 @@ fn node_rules_match_after_random_changes() -> Result<()> {
     });
     let limited = (published, 0usize..3).prop_map(|((frontend, service), count)| {
         let interfaces = ["eth0", "eth1"].map(str::to_owned)[..count.min(2)].to_vec();
-        let limit = |service| Service {
-            interfaces,
-            ..service
-        };
+        let limit = |service| Service { interfaces, ..service };
         (frontend, service.map(limit))
     });
-    let config = Config {
-        cases: short_or_long(8, 30),
-        failure_persistence: None,
-        ..Config::default()
-    };
+    let config =
+        Config { cases: short_or_long(8, 30), failure_persistence: None, ..Config::default() };
     let changes = proptest::collection::vec(limited, 1..20);
     TestRunner::new(config).run(&changes, |changes| {
         let run = || -> Result<()> {
@@ -229,14 +205,10 @@ fn invalid_services_are_rejected() -> Result<()> {
     let vip = Frontend::address([10, 96, 0, 1].into());
     let other_family = Service::new([Backend::new(Ipv6Addr::LOCALHOST.into())]);
     let moved = Service::new([Backend::new([10, 97, 0, 1].into()).with_port(80)]);
-    let limited = Service {
-        interfaces: vec!["eth0".to_owned()],
-        ..Service::default()
-    };
+    let limited = Service { interfaces: vec!["eth0".to_owned()], ..Service::default() };
     for service in [other_family, moved, limited] {
-        let error = balancer
-            .replace(Services::from([(vip, service)]))
-            .expect_err("the service is invalid");
+        let error =
+            balancer.replace(Services::from([(vip, service)])).expect_err("the service is invalid");
         assert!(matches!(error, Error::Invalid { .. }), "{error}");
     }
     let [published, _] = Frontend::published(Protocol::Tcp, 80);

@@ -247,8 +247,5 @@ fn parse(line: &[u8]) -> Result<(String, IpAddr)> {
 }
 
 pub(crate) fn error_kind(error: &anyhow::Error) -> Option<ErrorKind> {
-    error
-        .chain()
-        .find_map(|cause| cause.downcast_ref::<std::io::Error>())
-        .map(std::io::Error::kind)
+    error.chain().find_map(|cause| cause.downcast_ref::<std::io::Error>()).map(std::io::Error::kind)
 }

@@ -63,10 +63,7 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
     }
     let namespace = Namespace::new()?;
     let mut all = services(|n, v4| Frontend::address(virtual_ip(n, v4)), None);
-    all.extend(services(
-        |n, v4| Frontend::port(virtual_ip(n, v4), Protocol::Tcp, 80),
-        Some(8080),
-    ));
+    all.extend(services(|n, v4| Frontend::port(virtual_ip(n, v4), Protocol::Tcp, 80), Some(8080)));
     Balancer::open(namespace.fd(), 1)?.replace(all)?;
     namespace.ip("link add ing0 type veth peer name ing1")?;
     let sends_from = ["172.30.0.2".parse()?, "fd30::2".parse()?];
@@ -101,10 +98,7 @@ fn port_policy() -> Result<PortPolicy> {
 fn host_policy() -> Result<HostPolicy> {
     let nodes = BTreeSet::from(["192.0.2.1".parse()?, "2001:db8::1".parse()?]);
     let names = |names: &[&str]| names.iter().copied().map(str::to_owned).collect();
-    let forwarding = Forwarding::Only {
-        from: names(&["eth0"]),
-        bridges: names(&["br0"]),
-    };
+    let forwarding = Forwarding::Only { from: names(&["eth0"]), bridges: names(&["br0"]) };
     Ok(HostPolicy {
         container_prefix: "sw-".to_owned(),
         named_bridges: names(&["br-own"]),
@@ -113,10 +107,7 @@ fn host_policy() -> Result<HostPolicy> {
         vxlan_port: 4789,
         vxlan_interfaces: names(&["eth0", "eth1"]),
         vxlan_peers: [(4097, nodes.clone())].into(),
-        cluster_ports: ClusterPorts {
-            tcp: [2377].into(),
-            udp: [7946].into(),
-        },
+        cluster_ports: ClusterPorts { tcp: [2377].into(), udp: [7946].into() },
         nodes,
         forwarding_v4: forwarding.clone(),
         forwarding_v6: forwarding,
@@ -138,22 +129,15 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         if is_ipv4 { v4 } else { v6 }
     };
     let mut ports = services(published, Some(8080));
-    for (frontend, service) in services(
-        |n, v4| Frontend::port(virtual_ip(n, v4), Protocol::Tcp, 80),
-        Some(8080),
-    ) {
+    for (frontend, service) in
+        services(|n, v4| Frontend::port(virtual_ip(n, v4), Protocol::Tcp, 80), Some(8080))
+    {
         let interfaces = vec!["eth0".to_owned()];
-        let limited = Service {
-            interfaces,
-            ..service
-        };
+        let limited = Service { interfaces, ..service };
         ports.insert(frontend, limited);
     }
     let subnet = |address: &str, prefix_bits| {
-        Ok::<_, anyhow::Error>(Subnet {
-            address: address.parse()?,
-            prefix_bits,
-        })
+        Ok::<_, anyhow::Error>(Subnet { address: address.parse()?, prefix_bits })
     };
     let bridges = NodeBridges {
         index: 1,

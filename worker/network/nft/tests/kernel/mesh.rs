@@ -41,11 +41,7 @@ fn task_v6(task: u8) -> IpAddr {
 
 /// A service with these tasks as backends on port 80.
 fn service(tasks: &[u8], address: impl Fn(u8) -> IpAddr) -> Service {
-    Service::new(
-        tasks
-            .iter()
-            .map(|t| Backend::new(address(*t)).with_port(80)),
-    )
+    Service::new(tasks.iter().map(|t| Backend::new(address(*t)).with_port(80)))
 }
 
 /// Port 8080 for TCP and UDP with these tasks, in both address families.
@@ -60,11 +56,7 @@ fn published(tasks: &[u8]) -> Services {
 }
 
 fn bridges(index: u32) -> NodeBridges {
-    NodeBridges {
-        ingress: Some("ingress".to_owned()),
-        index,
-        ..NodeBridges::default()
-    }
+    NodeBridges { ingress: Some("ingress".to_owned()), index, ..NodeBridges::default() }
 }
 
 impl Mesh {
@@ -79,10 +71,8 @@ impl Mesh {
             ingress_network(node, index)?;
         }
         let tasks_on = [task(&nodes, 0)?, task(&nodes, 1)?];
-        let mut ways_back = [
-            ReturnPath::open(tasks_on[0].fd())?,
-            ReturnPath::open(tasks_on[1].fd())?,
-        ];
+        let mut ways_back =
+            [ReturnPath::open(tasks_on[0].fd())?, ReturnPath::open(tasks_on[1].fd())?];
         for way_back in &mut ways_back {
             way_back.install(
                 "ing0",
@@ -91,17 +81,11 @@ impl Mesh {
                 ReplyHook::Egress,
             )?;
         }
-        let mut rules = [
-            NodeNat::open(nodes[0].fd(), 1)?,
-            NodeNat::open(nodes[1].fd(), 2)?,
-        ];
+        let mut rules = [NodeNat::open(nodes[0].fd(), 1)?, NodeNat::open(nodes[1].fd(), 2)?];
         for (rules, index) in rules.iter_mut().zip(1..) {
             rules.replace(bridges(index), published(tasks))?;
         }
-        let servers = [
-            tasks_on[0].serve("task0", 80)?,
-            tasks_on[1].serve("task1", 80)?,
-        ];
+        let servers = [tasks_on[0].serve("task0", 80)?, tasks_on[1].serve("task1", 80)?];
         Ok(Some(Self {
             client,
             nodes,
@@ -127,14 +111,10 @@ fn ingress_network(node: &Namespace, index: usize) -> Result<()> {
     node.ip("link set ingress up mtu 1450")?;
     node.ip(&format!("addr add 10.255.0.24{own}/24 dev ingress"))?;
     node.ip(&format!("addr add fd55::24{own}/64 dev ingress nodad"))?;
-    node.ip(&format!(
-        "link add vx0 type vxlan id 4096 dstport 4789 local {local} nolearning"
-    ))?;
+    node.ip(&format!("link add vx0 type vxlan id 4096 dstport 4789 local {local} nolearning"))?;
     node.ip("link set vx0 master ingress up mtu 1450")?;
     far(node, &format!("02:4e:00:00:00:0{other}"), other)?;
-    node.ip(&format!(
-        "neigh add 10.255.0.24{other} lladdr 02:4e:00:00:00:0{other} dev ingress"
-    ))?;
+    node.ip(&format!("neigh add 10.255.0.24{other} lladdr 02:4e:00:00:00:0{other} dev ingress"))?;
     node.set("net/ipv4/conf/ingress/route_localnet", "1")?;
     Ok(())
 }
@@ -161,18 +141,12 @@ fn task(nodes: &[Namespace; 2], index: u8) -> Result<Namespace> {
     let mac = format!("02:42:0a:ff:00:0{number}");
     let (home, away) = if index == 0 { (0, 1) } else { (1, 0) };
     let path = task.path();
-    nodes[home].ip(&format!(
-        "link add vt type veth peer name ing0 netns {path}"
-    ))?;
+    nodes[home].ip(&format!("link add vt type veth peer name ing0 netns {path}"))?;
     nodes[home].ip("link set vt master ingress up mtu 1450")?;
     far(&nodes[away], &mac, home + 1)?;
     for node in nodes {
-        node.ip(&format!(
-            "neigh add 10.255.0.{number} lladdr {mac} dev ingress"
-        ))?;
-        node.ip(&format!(
-            "neigh add fd55::{number} lladdr {mac} dev ingress"
-        ))?;
+        node.ip(&format!("neigh add 10.255.0.{number} lladdr {mac} dev ingress"))?;
+        node.ip(&format!("neigh add fd55::{number} lladdr {mac} dev ingress"))?;
     }
     for words in [
         format!("link set ing0 address {mac} mtu 1450 up"),
@@ -246,15 +220,10 @@ fn node_reaches_its_own_published_ports() -> Result<()> {
         }
         assert_eq!(tasks.len(), 2);
     }
-    let refused = mesh.nodes[0]
-        .request("[::1]:8080")
-        .expect_err("the address is not translated");
+    let refused = mesh.nodes[0].request("[::1]:8080").expect_err("the address is not translated");
     assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused));
     // The server sees the client's own address.
-    assert_eq!(
-        mesh.nodes[0].request("10.0.0.1:8080")?.1,
-        "10.0.0.1".parse::<IpAddr>()?
-    );
+    assert_eq!(mesh.nodes[0].request("10.0.0.1:8080")?.1, "10.0.0.1".parse::<IpAddr>()?);
     Ok(())
 }
 
@@ -267,10 +236,7 @@ fn ports_are_limited_to_address_and_interface() -> Result<()> {
     let bound = Frontend::port("10.0.0.52".parse()?, Protocol::Tcp, 9000);
     let [limited, _] = Frontend::published(Protocol::Tcp, 9001);
     let [elsewhere, _] = Frontend::published(Protocol::Tcp, 9002);
-    let only = |name: &str| Service {
-        interfaces: vec![name.to_owned()],
-        ..service(&[0], task_v4)
-    };
+    let only = |name: &str| Service { interfaces: vec![name.to_owned()], ..service(&[0], task_v4) };
     let node = &mut mesh.rules[0];
     node.change(BTreeMap::from([
         (bound, Some(service(&[0], task_v4))),
@@ -279,10 +245,7 @@ fn ports_are_limited_to_address_and_interface() -> Result<()> {
     ]))?;
     let [everywhere, _] = Frontend::published(Protocol::Tcp, 9000);
     assert_eq!(node.conflict(&everywhere), Some(bound));
-    assert_eq!(
-        node.conflict(&Frontend::port(task_v4(0), Protocol::Tcp, 9000)),
-        None
-    );
+    assert_eq!(node.conflict(&Frontend::port(task_v4(0), Protocol::Tcp, 9000)), None);
     for (address, is_open) in [
         ("10.0.0.52:9000", true),
         ("10.0.0.1:9000", false),
@@ -304,9 +267,7 @@ fn path_mtu_to_the_client_is_discovered() -> Result<()> {
     let router = Namespace::on(&mesh.network, 60)?;
     let client = Namespace::new()?;
     let path = client.path();
-    router.ip(&format!(
-        "link add inner type veth peer name eth0 netns {path}"
-    ))?;
+    router.ip(&format!("link add inner type veth peer name eth0 netns {path}"))?;
     router.set("net/ipv4/ip_forward", "1")?;
     router.set("net/ipv6/conf/all/forwarding", "1")?;
     for words in [
@@ -329,12 +290,7 @@ fn path_mtu_to_the_client_is_discovered() -> Result<()> {
         node.ip("route add 10.88.0.0/24 via 10.0.0.61")?;
         node.ip("-6 route add fd88::/64 via fd00::3c")?;
     }
-    for to in [
-        "10.0.0.1:8080",
-        "10.0.0.3:8080",
-        "[fd00::1]:8080",
-        "[fd00::2]:8080",
-    ] {
+    for to in ["10.0.0.1:8080", "10.0.0.3:8080", "[fd00::1]:8080", "[fd00::2]:8080"] {
         let mut conversation = client.connect(to)?;
         conversation.0.write_all(b"!")?;
         let mut received = Vec::new();

@@ -25,11 +25,7 @@ fn passes(from: &Namespace, to: &str, receiver: &UdpSocket, network: u32) -> Res
 }
 
 fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> Result<bool> {
-    let any = if to.starts_with('[') {
-        "[::]:0"
-    } else {
-        "0.0.0.0:0"
-    };
+    let any = if to.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
     let sender = from.inside(|| Ok(UdpSocket::bind(any)?))?;
     if sender.send_to(packet, to).is_err() {
         return Ok(false);
@@ -48,9 +44,7 @@ fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> R
 fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
     let (here, there) = (Namespace::on(network, 1)?, Namespace::on(network, 2)?);
     let path = there.path();
-    here.ip(&format!(
-        "link add wg0 type veth peer name wg0 netns {path}"
-    ))?;
+    here.ip(&format!("link add wg0 type veth peer name wg0 netns {path}"))?;
     for (end, number) in [(&here, 1), (&there, 2)] {
         end.ip("link set wg0 up")?;
         end.ip(&format!("addr add 10.99.0.{number}/24 dev wg0"))?;
@@ -92,18 +86,12 @@ fn packets_of_encrypted_networks_use_only_the_tunnel() -> Result<()> {
             assert!(!passes(&here, to, &receiver, 70_000)?, "{to}");
             assert!(passes(&here, to, &receiver, 4096)?, "another network");
         }
-        assert!(
-            passes(&here, "10.99.0.2:4789", &receiver, 4097)?,
-            "through the tunnel"
-        );
+        assert!(passes(&here, "10.99.0.2:4789", &receiver, 4097)?, "through the tunnel");
         assert!(seal.verify()?.is_empty());
         // Another process adopts the rules without a gap.
         let mut successor = PlaintextGuard::open(end.fd())?;
         assert_eq!(successor.replace(&sealed)?.changes, 0);
-        let fewer = EncryptedNetworks {
-            networks: BTreeSet::from([70_000]),
-            ..sealed.clone()
-        };
+        let fewer = EncryptedNetworks { networks: BTreeSet::from([70_000]), ..sealed.clone() };
         successor.replace(&fewer)?;
         assert!(passes(&here, "10.0.0.3:4789", &receiver, 4097)?);
         assert!(!passes(&here, "10.0.0.3:4789", &receiver, 70_000)?);
@@ -128,35 +116,16 @@ fn tunnel_carries_only_frames_of_known_endpoints() -> Result<()> {
     let to = "10.99.0.2:4789";
     PlaintextGuard::open(there.fd())?.replace(&encrypted())?;
     assert!(arrives(&here, to, &vxlan, &packet(4097, MAC))?);
-    assert!(
-        !arrives(&here, to, &vxlan, &packet(4097, [2; 6]))?,
-        "an endpoint of another node"
-    );
-    assert!(
-        !arrives(&here, to, &vxlan, &packet(70_000, MAC))?,
-        "not on this network"
-    );
-    assert!(
-        !arrives(&here, to, &vxlan, &packet(4096, MAC))?,
-        "not an encrypted network"
-    );
-    assert!(!arrives(
-        &here,
-        "10.99.0.2:4790",
-        &other,
-        b"another service"
-    )?);
+    assert!(!arrives(&here, to, &vxlan, &packet(4097, [2; 6]))?, "an endpoint of another node");
+    assert!(!arrives(&here, to, &vxlan, &packet(70_000, MAC))?, "not on this network");
+    assert!(!arrives(&here, to, &vxlan, &packet(4096, MAC))?, "not an encrypted network");
+    assert!(!arrives(&here, "10.99.0.2:4790", &other, b"another service")?);
 
     // A program on the sending node cannot use the tunnel for other packets either.
     PlaintextGuard::open(there.fd())?.clear()?;
     PlaintextGuard::open(here.fd())?.replace(&encrypted())?;
     assert!(arrives(&here, to, &vxlan, &packet(4097, [2; 6]))?);
     assert!(!arrives(&here, to, &vxlan, &packet(4096, MAC))?);
-    assert!(!arrives(
-        &here,
-        "10.99.0.2:4790",
-        &other,
-        b"another service"
-    )?);
+    assert!(!arrives(&here, "10.99.0.2:4790", &other, b"another service")?);
     Ok(())
 }

@@ -59,10 +59,7 @@ impl Proxy {
     pub fn new(options: Options) -> (Self, Service) {
         let (desired, changes) = watch::channel(Desired::default());
         let (outcomes, outcome) = watch::channel(Outcome::default());
-        (
-            Self { desired, outcome },
-            Service::new(options, changes, outcomes),
-        )
+        (Self { desired, outcome }, Service::new(options, changes, outcomes))
     }
 
     /// Starts or changes the proxy; `None` ends it. A taken port is not an error, but part of the status.
@@ -77,9 +74,7 @@ impl Proxy {
     /// Replaces all keys. Until the first call, those of a running process stay in use.
     pub async fn set_keys(&self, keys: Keys) {
         // The status shows failures.
-        let _ = self
-            .call(|desired| desired.keys = Some(Arc::new(keys)))
-            .await;
+        let _ = self.call(|desired| desired.keys = Some(Arc::new(keys))).await;
     }
 
     /// Names the nodes that gossip has lost. Their tasks are skipped if there are others.
@@ -91,9 +86,7 @@ impl Proxy {
     /// `None` if no proxy is wanted. With an error, the counters may be the last known ones.
     pub async fn status(&self) -> Option<Status> {
         self.desired.borrow().table.as_ref()?;
-        let result = self
-            .call(|desired| desired.status_call = desired.call)
-            .await;
+        let result = self.call(|desired| desired.status_call = desired.call).await;
         let mut status = self.outcome.borrow().status.clone();
         if let Err(error) = result {
             status.error = error.to_string();

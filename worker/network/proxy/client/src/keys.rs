@@ -33,11 +33,7 @@ impl Keys {
         let known: HashMap<_, _> = known.map(|known| (&known.host, &known.pem)).collect();
         let shorten = |Certificate { host, pem }: &Certificate| Certificate {
             host: host.clone(),
-            pem: if known.get(host) == Some(&pem) {
-                Vec::new()
-            } else {
-                pem.clone()
-            },
+            pem: if known.get(host) == Some(&pem) { Vec::new() } else { pem.clone() },
         };
         Self {
             thumbprint: self.thumbprint.clone(),
@@ -57,10 +53,8 @@ mod tests {
     use super::*;
 
     fn keys(pems: [&str; 2]) -> Keys {
-        let certificate = |(host, pem): (&str, &str)| Certificate {
-            host: host.into(),
-            pem: pem.into(),
-        };
+        let certificate =
+            |(host, pem): (&str, &str)| Certificate { host: host.into(), pem: pem.into() };
         Keys {
             thumbprint: String::new(),
             certificates: ["a", "b"].into_iter().zip(pems).map(certificate).collect(),
@@ -74,9 +68,6 @@ mod tests {
 
     #[test]
     fn debug_output_has_no_keys() {
-        assert_eq!(
-            format!("{:?}", keys(["1", "2"])),
-            format!("{:?}", keys(["", ""]))
-        );
+        assert_eq!(format!("{:?}", keys(["1", "2"])), format!("{:?}", keys(["", ""])));
     }
 }

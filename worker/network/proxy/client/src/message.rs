@@ -93,10 +93,8 @@ pub async fn send(
     let encoded = message.encode_to_vec();
     let mut parts = encoded.chunks(PART_BYTES);
     loop {
-        let part = Part {
-            bytes: parts.next().unwrap_or_default().to_vec(),
-            is_last: parts.len() == 0,
-        };
+        let part =
+            Part { bytes: parts.next().unwrap_or_default().to_vec(), is_last: parts.len() == 0 };
         if part.is_last {
             return channel.send(&part, descriptors).await;
         }

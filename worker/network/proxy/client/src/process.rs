@@ -68,10 +68,7 @@ impl Process {
 
     /// Fetches the listening sockets and the keys that an earlier daemon gave it.
     pub(crate) async fn adopt(&mut self, ports: &mut Ports) -> io::Result<Option<Arc<Keys>>> {
-        let request = Request {
-            wants_handover: true,
-            ..Request::default()
-        };
+        let request = Request { wants_handover: true, ..Request::default() };
         let (response, listeners) = self.request(request, &[]).await?;
         ports.adopt(listeners);
         self.sent.keys = response.keys.map(Arc::new);
@@ -87,32 +84,20 @@ impl Process {
             table: changed(&desired.table, &sent.table).cloned(),
             keys: changed(&desired.keys, &sent.keys)
                 .map(|keys| keys.without(&sent.keys.unwrap_or_default())),
-            lost: (is_first || desired.lost != sent.lost).then(|| Lost {
-                nodes: desired.lost.to_vec(),
-            }),
+            lost: (is_first || desired.lost != sent.lost)
+                .then(|| Lost { nodes: desired.lost.to_vec() }),
             wants_status,
             ..Request::default()
         };
-        Ok(self
-            .request(request, &[])
-            .await?
-            .0
-            .status
-            .filter(|_| wants_status))
+        Ok(self.request(request, &[]).await?.0.status.filter(|_| wants_status))
     }
 
     pub(crate) async fn listen(&mut self, ports: &Ports, table: &Table) -> io::Result<()> {
-        let wanted = ports
-            .sockets
-            .keys()
-            .map(|&port| (port, port == table.https_port));
+        let wanted = ports.sockets.keys().map(|&port| (port, port == table.https_port));
         let wanted: Vec<_> = wanted.collect();
         if self.listeners.as_ref() != Some(&wanted) {
             let is_tls = wanted.iter().map(|&(_, is_tls)| is_tls).collect();
-            let request = Request {
-                listeners: Some(Listeners { is_tls }),
-                ..Request::default()
-            };
+            let request = Request { listeners: Some(Listeners { is_tls }), ..Request::default() };
             let sockets: Vec<_> = ports.sockets.values().map(AsFd::as_fd).collect();
             self.request(request, &sockets).await?;
             self.listeners = Some(wanted);
@@ -121,10 +106,7 @@ impl Process {
     }
 
     pub(crate) async fn retire(&mut self) -> io::Result<()> {
-        let request = Request {
-            retires: true,
-            ..Request::default()
-        };
+        let request = Request { retires: true, ..Request::default() };
         self.request(request, &[]).await.map(drop)
     }
 
@@ -158,20 +140,13 @@ impl Process {
         request: Request,
         descriptors: &[BorrowedFd<'_>],
     ) -> io::Result<(Response, Vec<OwnedFd>)> {
-        let bytes_max = if request.wants_handover {
-            LARGE_BYTES_MAX
-        } else {
-            RESPONSE_BYTES_MAX
-        };
+        let bytes_max = if request.wants_handover { LARGE_BYTES_MAX } else { RESPONSE_BYTES_MAX };
         let exchange = async {
             message::send(&mut self.channel, &request, descriptors).await?;
             message::receive::<Response>(&mut self.channel, bytes_max).await
         };
         let (response, descriptors) = timeout(RESPONSE_TIMEOUT, exchange).await??;
-        let warnings = response
-            .warnings
-            .iter()
-            .take(WARNINGS_MAX - self.warnings.len());
+        let warnings = response.warnings.iter().take(WARNINGS_MAX - self.warnings.len());
         self.warnings.extend(warnings.map(|text| printable(text)));
         self.release = printable(&response.release);
         Ok((response, descriptors))
@@ -179,8 +154,7 @@ impl Process {
 }
 
 fn changed<'a, T>(new: &'a Option<Arc<T>>, old: &Option<Arc<T>>) -> Option<&'a T> {
-    new.as_deref()
-        .filter(|&new| !old.as_deref().is_some_and(|old| std::ptr::eq(new, old)))
+    new.as_deref().filter(|&new| !old.as_deref().is_some_and(|old| std::ptr::eq(new, old)))
 }
 
 fn printable(text: &str) -> String {

@@ -86,11 +86,7 @@ impl Service {
                 let processes = self.process.iter_mut().chain(&mut self.predecessor);
                 processes.for_each(Process::log_warnings);
             }
-            let wake_at = if self.process.is_some() {
-                check_at
-            } else {
-                self.start_at
-            };
+            let wake_at = if self.process.is_some() { check_at } else { self.start_at };
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 result = self.desired.changed() => if result.is_err() {
@@ -158,10 +154,7 @@ impl Service {
         }
         desired.status_call = 0;
         if let Some(predecessor) = &mut self.predecessor
-            && !matches!(
-                timeout(WAIT_MAX, predecessor.configure(&desired)).await,
-                Ok(Ok(_))
-            )
+            && !matches!(timeout(WAIT_MAX, predecessor.configure(&desired)).await, Ok(Ok(_)))
         {
             // Without this connection, it accepts no further request.
             self.predecessor = None;
@@ -184,11 +177,7 @@ impl Service {
         if self.is_current() {
             return self.restart.reset();
         }
-        let error = self
-            .start(desired)
-            .await
-            .err()
-            .map(|error| error.to_string());
+        let error = self.start(desired).await.err().map(|error| error.to_string());
         if self.process.is_some() && error.is_some() && error != self.start_error {
             tracing::warn!(error, "failed to upgrade proxy process");
         }
@@ -213,12 +202,7 @@ impl Service {
         }
         let aside = self.options.socket.with_extension("next");
         let mut process = Process::start(program, &aside).await?;
-        process
-            .configure(&Desired {
-                status_call: 0,
-                ..desired.clone()
-            })
-            .await?;
+        process.configure(&Desired { status_call: 0, ..desired.clone() }).await?;
         std::fs::rename(aside, &self.options.socket)?;
         if let Some(mut old) = self.process.replace(process) {
             tracing::info!(from = old.release, "replacing proxy process");

@@ -5,9 +5,8 @@ use prost::Message;
 use std::collections::HashSet;
 
 /// Upper bounds of the buckets for the time until the response headers, in seconds.
-pub const DURATION_BOUNDS: &[f64] = &[
-    0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0,
-];
+pub const DURATION_BOUNDS: &[f64] =
+    &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
 
 /// 1xx to 5xx.
 pub const STATUS_CLASSES: usize = 5;
@@ -96,14 +95,8 @@ mod tests {
 
     #[test]
     fn invented_counters_are_dropped() {
-        let service = RoutedService {
-            routes: vec![Route::default()],
-            ..RoutedService::default()
-        };
-        let table = Table {
-            services: vec![service],
-            ..Table::default()
-        };
+        let service = RoutedService { routes: vec![Route::default()], ..RoutedService::default() };
+        let table = Table { services: vec![service], ..Table::default() };
         let good = RouteCounts {
             responses: vec![1; STATUS_CLASSES],
             duration_buckets: vec![1; DURATION_BOUNDS.len() + 1],
@@ -115,10 +108,7 @@ mod tests {
         routes[2].duration_buckets.push(0);
         routes[3].responses[0] = u64::MAX;
         routes[4].duration_sum = f64::NAN;
-        let status = Status {
-            routes,
-            ..Status::default()
-        };
+        let status = Status { routes, ..Status::default() };
         assert_eq!(status.checked(&table).routes, [good]);
     }
 }

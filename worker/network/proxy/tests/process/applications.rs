@@ -12,14 +12,8 @@ async fn login_of_a_connection_stays_with_its_client() {
     node.change(|service| service.tasks.push(task(3))).await;
     // The port from which the task sees a request.
     let port = async |client: &mut TcpStream, headers: &str| {
-        write(
-            client,
-            &format!("GET / HTTP/1.1\nhost: a.test\n{headers}\n"),
-        )
-        .await;
-        header(&read(client, Some("bytes")).await, "peer")
-            .unwrap()
-            .to_owned()
+        write(client, &format!("GET / HTTP/1.1\nhost: a.test\n{headers}\n")).await;
+        header(&read(client, Some("bytes")).await, "peer").unwrap().to_owned()
     };
     for scheme in ["NTLM", "negotiate"] {
         let mut user = send("").await;
@@ -56,11 +50,8 @@ async fn task_decides_about_an_upload() {
     for _ in 0..20 {
         let mut client = send("PUT / HTTP/1.1\nhost: a.test\ncontent-length: 8388608\n\n").await;
         let (mut reader, mut writer) = client.split();
-        let (response, ..) = tokio::join!(
-            read(&mut reader, Some("end")),
-            refuse(),
-            writer.write_all(&body)
-        );
+        let (response, ..) =
+            tokio::join!(read(&mut reader, Some("end")), refuse(), writer.write_all(&body));
         has(&response, "1.1 413");
     }
 }
@@ -82,12 +73,9 @@ async fn task_learns_the_prefix_and_the_port() {
     node.table.services[2].routes[0].strip = true;
     node.apply().await;
     let seen = get("a.test:8000/app/./x", "x-forwarded-prefix: /forged\n").await;
-    for part in [
-        "\n/./x {",
-        "x-forwarded-prefix: /app",
-        "x-forwarded-port: 8000",
-        "x-real-ip: 127.0.0.1",
-    ] {
+    for part in
+        ["\n/./x {", "x-forwarded-prefix: /app", "x-forwarded-port: 8000", "x-real-ip: 127.0.0.1"]
+    {
         has(&seen, part);
     }
     assert!(!get("/", "").await.contains("prefix"));
@@ -96,9 +84,7 @@ async fn task_learns_the_prefix_and_the_port() {
 #[tokio::test]
 async fn route_for_challenges_comes_before_the_proxy() {
     let mut node = node!();
-    node.table
-        .services
-        .push(service("s.test", "/.well-known/acme-challenge", 2));
+    node.table.services.push(service("s.test", "/.well-known/acme-challenge", 2));
     node.apply().await;
     let target = "s.test/.well-known/acme-challenge/a";
     has(&get(target, "").await, "task: 2");

@@ -23,12 +23,7 @@ impl Tasks {
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         while let Ok((stream, peer)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
-            let task = stream
-                .local_addr()
-                .unwrap()
-                .ip()
-                .to_string()
-                .replace("127.0.1.", "");
+            let task = stream.local_addr().unwrap().ip().to_string().replace("127.0.1.", "");
             let tasks = Arc::clone(&self);
             let service = hyper::service::service_fn(move |request| {
                 Arc::clone(&tasks).answer(request, task.clone(), peer)
@@ -51,10 +46,7 @@ impl Tasks {
             .header("task", &task)
             .header("peer", peer.port())
             .header("cache-control", "public, max-age=9");
-        self.copies.fetch_add(
-            request.headers().contains_key("swarm-shadow").into(),
-            SeqCst,
-        );
+        self.copies.fetch_add(request.headers().contains_key("swarm-shadow").into(), SeqCst);
         let is_named = request.uri().query() == Some(&task);
         Ok(match request.uri().path() {
             "/hang" if is_named => {
@@ -84,19 +76,16 @@ impl Tasks {
                 let body = full("part").with_trailers(end).map_frame(|frame| frame);
                 response.header("content-length", 9).body(body.boxed())?
             }
-            "/echo" => response
-                .header("trailer", "grpc-status")
-                .body(request.into_body().boxed())?,
+            "/echo" => {
+                response.header("trailer", "grpc-status").body(request.into_body().boxed())?
+            }
             "/socket" => {
                 let upgrade = hyper::upgrade::on(&mut request);
                 self.connections.spawn(async {
                     let (mut reader, mut writer) = tokio::io::split(TokioIo::new(upgrade.await?));
                     anyhow::Ok(tokio::io::copy(&mut reader, &mut writer).await?)
                 });
-                response
-                    .status(101)
-                    .header("upgrade", "websocket")
-                    .body(full(""))?
+                response.status(101).header("upgrade", "websocket").body(full(""))?
             }
             _ => {
                 let (head, body) = request.into_parts();

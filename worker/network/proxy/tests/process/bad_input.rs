@@ -11,31 +11,21 @@ async fn bad_framing_closes_the_connection() {
     for (rest, status) in [
         ("content-length: 1\ncontent-length: 2\n\nab", 400),
         ("content-length: +1\n\na", 400),
-        (
-            "content-length: 3\ntransfer-encoding: chunked\n\n0\n\n",
-            200,
-        ),
+        ("content-length: 3\ntransfer-encoding: chunked\n\n0\n\n", 200),
         ("transfer-encoding: gzip, chunked\n\n0\n\n", 400),
         ("transfer-encoding : chunked\n\n0\n\n", 400),
         ("transfer-encoding: chunked\n\n1\na\nzz\n", 400),
         (&format!("x: {}\n\n", "x".repeat(500_000)), 431),
     ] {
-        let response = raw(&format!(
-            "POST / HTTP/1.1\nhost: a.test\n{rest}GET / HTTP/1.1\nhost: a.test\n\n"
-        ))
-        .await;
+        let response =
+            raw(&format!("POST / HTTP/1.1\nhost: a.test\n{rest}GET / HTTP/1.1\nhost: a.test\n\n"))
+                .await;
         has(&response, &format!("1.1 {status}"));
         assert_eq!(response.matches("HTTP/1.1").count(), 1);
     }
     drop(send("POST / HTTP/1.1\nhost: a.test\ncontent-length: 9\n\nabc").await);
-    has(
-        &get("/", &format!("x: {}\n", "x".repeat(66_000))).await,
-        "1.1 431",
-    );
-    has(
-        &get("/", &format!("x: {}\n", "x".repeat(60_000))).await,
-        "1.1 200",
-    );
+    has(&get("/", &format!("x: {}\n", "x".repeat(66_000))).await, "1.1 431");
+    has(&get("/", &format!("x: {}\n", "x".repeat(60_000))).await, "1.1 200");
     assert_eq!(node.responses(false).await[4], 0);
 }
 
@@ -50,10 +40,7 @@ async fn ambiguous_targets_reach_no_task() {
         ("GET a.test", 400),
         ("CONNECT a.test:80", 405),
     ] {
-        has(
-            &raw(&format!("{line} HTTP/1.0\nhost: a.test\n\n")).await,
-            &format!(" {status} "),
-        );
+        has(&raw(&format!("{line} HTTP/1.0\nhost: a.test\n\n")).await, &format!(" {status} "));
     }
     has(&get("/", "host: s.test\n").await, "1.1 400");
     has(&get("other.test/", "").await, "1.1 404");
@@ -66,10 +53,8 @@ async fn only_trusted_proxies_set_forwarding_headers() {
     let mut node = node!();
     let names = "x-forwarded-for x-forwarded-proto x-forwarded-host forwarded x-real-ip x_real_ip swarm-shadow";
     let forged = names.replace(' ', ": forged\n") + ": forged\n";
-    for more in [
-        "",
-        "connection: upgrade, x-forwarded-for, host, hop\nupgrade: h2c\nhop: forged\n",
-    ] {
+    for more in ["", "connection: upgrade, x-forwarded-for, host, hop\nupgrade: h2c\nhop: forged\n"]
+    {
         let seen = get("/", &format!("{forged}{more}")).await;
         has(&seen, "x-forwarded-for: 127.0.0.1");
         assert!(!seen.contains("forged") && !seen.contains("h2c"), "{seen}");
@@ -88,12 +73,8 @@ async fn slow_handshakes_and_headers_are_closed() {
     read(&mut second, Some("bytes")).await;
     write(&mut second, "GET /").await;
     let handshake = TcpStream::connect("127.0.0.1:443").await.unwrap();
-    let slow = [
-        second,
-        handshake,
-        send("GET / HTTP/1.1\n").await,
-        send("PRI * HTTP/2.0\n\nSM\n\n").await,
-    ];
+    let slow =
+        [second, handshake, send("GET / HTTP/1.1\n").await, send("PRI * HTTP/2.0\n\nSM\n\n").await];
     has(&get("/", "").await, "1.1 200");
     for mut stream in slow {
         read(&mut stream, None).await;
@@ -104,12 +85,7 @@ async fn slow_handshakes_and_headers_are_closed() {
 async fn floods_of_resets_and_handshakes_leave_nothing() {
     let node = node!();
     let frame = |kind, flags, id: u32, body: &[u8]| {
-        [
-            &[0, 0, body.len() as u8, kind, flags][..],
-            &id.to_be_bytes(),
-            body,
-        ]
-        .concat()
+        [&[0, 0, body.len() as u8, kind, flags][..], &id.to_be_bytes(), body].concat()
     };
     let mut resets = frame(4, 0, 0, &[]);
     for id in (1..2000).step_by(2) {
@@ -123,10 +99,7 @@ async fn floods_of_resets_and_handshakes_leave_nothing() {
         node.tls(&rustls::version::TLS13).await.unwrap();
         has(&get("/", "").await, "1.1 200");
     }
-    until("no connection", async || {
-        node.proxy.status().await.unwrap().connections == 0
-    })
-    .await;
+    until("no connection", async || node.proxy.status().await.unwrap().connections == 0).await;
     assert_eq!(node.responses(false).await[4], 0);
 }
 
@@ -150,8 +123,7 @@ async fn broken_tasks_cause_gateway_errors() {
     }
     let cut = answer("HTTP/1.1 200 OK\ntransfer-encoding: chunked\n\n1\na\n");
     assert!(!tokio::join!(get("/", ""), cut).0.ends_with("\n0\r\n\r\n"));
-    node.change(|service| service.routes[0].timeout_ms = 50)
-        .await;
+    node.change(|service| service.routes[0].timeout_ms = 50).await;
     has(&get("/", "").await, "1.1 504");
     assert_eq!(node.responses(false).await[4], 5);
 }

@@ -18,14 +18,8 @@ async fn trust(node: &mut Node) {
 #[tokio::test]
 async fn health_path_needs_no_host() {
     let _node = node!();
-    has(
-        &get("10.0.0.1/.well-known/swarm-health", "").await,
-        "1.1 200",
-    );
-    has(
-        &raw("GET /.well-known/swarm-health HTTP/1.0\n\n").await,
-        " 200 ",
-    );
+    has(&get("10.0.0.1/.well-known/swarm-health", "").await, "1.1 200");
+    has(&raw("GET /.well-known/swarm-health HTTP/1.0\n\n").await, " 200 ");
 }
 
 #[tokio::test]
@@ -36,17 +30,10 @@ async fn https_that_ends_at_a_trusted_proxy_is_not_redirected() {
     has(&get("s.test/", headers).await, "1.1 308");
     trust(&mut node).await;
     let seen = get("s.test/", headers).await;
-    for part in [
-        "proto: https",
-        "x-forwarded-port: 443",
-        "x-real-ip: 192.0.2.7",
-    ] {
+    for part in ["proto: https", "x-forwarded-port: 443", "x-real-ip: 192.0.2.7"] {
         has(&seen, part);
     }
-    has(
-        &get("s.test/", "x-forwarded-proto: http\n").await,
-        "1.1 308",
-    );
+    has(&get("s.test/", "x-forwarded-proto: http\n").await, "1.1 308");
 }
 
 #[tokio::test]
@@ -55,15 +42,8 @@ async fn only_trusted_proxies_name_the_client_before_its_bytes() {
     let request = "GET / HTTP/1.0\nhost: a.test\nx-forwarded-for: forged\n\n";
     has(&raw(&format!("{PREAMBLE}{request}")).await, " 400 ");
     trust(&mut node).await;
-    has(
-        &raw(&format!("{PREAMBLE}{request}")).await,
-        "x-forwarded-for: 192.0.2.7,",
-    );
-    assert!(
-        !raw(&format!("{PREAMBLE}{request}"))
-            .await
-            .contains("forged")
-    );
+    has(&raw(&format!("{PREAMBLE}{request}")).await, "x-forwarded-for: 192.0.2.7,");
+    assert!(!raw(&format!("{PREAMBLE}{request}")).await.contains("forged"));
     assert_eq!(raw(&format!("PROXY nonsense\n{request}")).await, "");
 }
 
@@ -86,17 +66,11 @@ async fn connection_serves_all_hosts_of_its_certificate() {
     let mut node = node!();
     let other = rcgen::generate_simple_self_signed([]).unwrap();
     let other = (other.cert.pem() + &other.signing_key.serialize_pem()).into();
-    for (host, pem) in [
-        ("t.test", node.keys.certificates[0].pem.clone()),
-        ("u.test", other),
-    ] {
+    for (host, pem) in [("t.test", node.keys.certificates[0].pem.clone()), ("u.test", other)] {
         let mut routed = service(host, "", 1);
         routed.routes[0].tls = true;
         node.table.services.push(routed);
-        node.keys.certificates.push(Certificate {
-            host: host.into(),
-            pem,
-        });
+        node.keys.certificates.push(Certificate { host: host.into(), pem });
     }
     node.proxy.set_keys(node.keys.clone()).await;
     node.apply().await;

@@ -9,9 +9,7 @@ use tokio::net::TcpStream;
 pub(crate) type Body = BoxBody<Bytes, hyper::Error>;
 
 pub(crate) fn full(text: &str) -> Body {
-    Full::from(text.to_owned())
-        .map_err(|never| match never {})
-        .boxed()
+    Full::from(text.to_owned()).map_err(|never| match never {}).boxed()
 }
 
 /// Opens a connection and sends text, with the line ends of HTTP.
@@ -22,10 +20,7 @@ pub(crate) async fn send(text: &str) -> TcpStream {
 }
 
 pub(crate) async fn write(stream: &mut TcpStream, text: &str) {
-    stream
-        .write_all(text.replace('\n', "\r\n").as_bytes())
-        .await
-        .unwrap();
+    stream.write_all(text.replace('\n', "\r\n").as_bytes()).await.unwrap();
 }
 
 /// Reads until the text ends with `end`, or else until the connection closes.
@@ -45,10 +40,7 @@ pub(crate) async fn raw(text: &str) -> String {
 pub(crate) async fn get(target: &str, headers: &str) -> String {
     let (host, path) = target.split_once('/').unwrap();
     let host = if host.is_empty() { "a.test" } else { host };
-    raw(&format!(
-        "GET /{path} HTTP/1.1\nhost: {host}\nconnection: close\n{headers}\n"
-    ))
-    .await
+    raw(&format!("GET /{path} HTTP/1.1\nhost: {host}\nconnection: close\n{headers}\n")).await
 }
 
 pub(crate) async fn websocket() -> TcpStream {
@@ -70,7 +62,5 @@ pub(crate) fn has(text: &str, part: &str) {
 }
 
 pub(crate) fn header<'a>(response: &'a str, name: &str) -> Option<&'a str> {
-    response
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+    response.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }

@@ -64,10 +64,7 @@ fn daemon(dir: &Path, program: &Path) -> (Proxy, JoinSet<()>) {
         program: ProgramSource::Path(program.into()),
         socket: dir.join("proxy.sock"),
     });
-    (
-        proxy,
-        JoinSet::from_iter([service.run(CancellationToken::new())]),
-    )
+    (proxy, JoinSet::from_iter([service.run(CancellationToken::new())]))
 }
 
 impl Node {
@@ -86,10 +83,7 @@ impl Node {
         let pem = (issued.cert.pem() + &issued.signing_key.serialize_pem()).into();
         let keys = Keys {
             thumbprint: "print".into(),
-            certificates: vec![Certificate {
-                host: "s.test".into(),
-                pem,
-            }],
+            certificates: vec![Certificate { host: "s.test".into(), pem }],
         };
         let table = Table {
             http_port: 80,
@@ -99,17 +93,7 @@ impl Node {
         };
         let (proxy, daemon) = daemon(dir.path(), PROGRAM.as_ref());
         proxy.set_keys(keys.clone()).await;
-        let node = Self {
-            namespace,
-            dir,
-            proxy,
-            table,
-            keys,
-            tasks,
-            background,
-            daemon,
-            roots,
-        };
+        let node = Self { namespace, dir, proxy, table, keys, tasks, background, daemon, roots };
         node.apply().await;
         node
     }
@@ -120,16 +104,8 @@ impl Node {
     }
 
     pub(crate) async fn apply(&self) {
-        if self
-            .proxy
-            .set_table(Some(self.table.clone()))
-            .await
-            .is_err()
-        {
-            until("the proxy", async || {
-                self.proxy.status().await.unwrap().error.is_empty()
-            })
-            .await;
+        if self.proxy.set_table(Some(self.table.clone())).await.is_err() {
+            until("the proxy", async || self.proxy.status().await.unwrap().error.is_empty()).await;
         }
     }
 
@@ -156,12 +132,7 @@ impl Node {
         &self,
         version: &'static SupportedProtocolVersion,
     ) -> std::io::Result<TlsStream<TcpStream>> {
-        self.handshake(
-            version,
-            |config| config.alpn_protocols = vec!["h2".into()],
-            b"",
-        )
-        .await
+        self.handshake(version, |config| config.alpn_protocols = vec!["h2".into()], b"").await
     }
 
     /// Sends `first` in the clear, and then begins TLS for `s.test`.
@@ -178,16 +149,12 @@ impl Node {
         let mut stream = TcpStream::connect(format!("127.0.0.1:{}", self.table.https_port)).await?;
         stream.set_nodelay(true)?;
         tokio::io::AsyncWriteExt::write_all(&mut stream, first).await?;
-        TlsConnector::from(Arc::new(config))
-            .connect("s.test".try_into().unwrap(), stream)
-            .await
+        TlsConnector::from(Arc::new(config)).connect("s.test".try_into().unwrap(), stream).await
     }
 
     pub(crate) async fn http2(&mut self) -> http2::SendRequest<Body> {
         let stream = TokioIo::new(self.tls(&rustls::version::TLS13).await.unwrap());
-        let (sender, driver) = http2::handshake(TokioExecutor::new(), stream)
-            .await
-            .unwrap();
+        let (sender, driver) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
         self.background.spawn(async { drop(driver.await) });
         sender
     }

@@ -19,16 +19,12 @@ async fn changes_keep_pools_and_counters() {
     has(&get("/api?q", "").await, "\n/?q {");
     has(&get("/api/x", "").await, "task: 2");
     assert_eq!(header(&get("/", "").await, "peer"), header(&first, "peer"));
-    node.change(|service| service.tasks[0].task = "successor".into())
-        .await;
+    node.change(|service| service.tasks[0].task = "successor".into()).await;
     assert_ne!(header(&get("/", "").await, "peer"), header(&first, "peer"));
     node.change(|service| service.tasks.clear()).await;
     has(&get("/", "").await, "1.1 503");
     assert_eq!(node.responses(false).await, [0, 3, 0, 0, 1]);
-    until("idle connections to close", async || {
-        node.tasks.connections.len() <= 1
-    })
-    .await;
+    until("idle connections to close", async || node.tasks.connections.len() <= 1).await;
 }
 
 #[tokio::test]
@@ -49,24 +45,15 @@ async fn ten_thousand_routes_and_certificates_fit() {
 async fn only_harmless_requests_are_repeated() {
     let mut node = node!();
     let post = async |path| {
-        raw(&format!(
-            "POST {path} HTTP/1.0\nhost: a.test\ncontent-length: 2\n\nhi"
-        ))
-        .await
+        raw(&format!("POST {path} HTTP/1.0\nhost: a.test\ncontent-length: 2\n\nhi")).await
     };
-    node.namespace
-        .ip("route add table local prohibit 127.0.1.3")
-        .unwrap();
-    node.change(|service| service.tasks = vec![task(1), task(2), task(3)])
-        .await;
+    node.namespace.ip("route add table local prohibit 127.0.1.3").unwrap();
+    node.change(|service| service.tasks = vec![task(1), task(2), task(3)]).await;
     for _ in 0..30 {
         has(&get("/close?1", "").await, "task: 2");
         has(&post("/").await, " 2 bytes");
     }
-    until("a failure", async || {
-        post("/close?1").await.contains(" 502 ")
-    })
-    .await;
+    until("a failure", async || post("/close?1").await.contains(" 502 ")).await;
 }
 
 #[tokio::test]
@@ -92,12 +79,8 @@ async fn requests_leave_silent_nodes_before_gossip_notices() {
     node.change(|service| service.tasks.push(task(2))).await;
     node.namespace.ip("link add void type bridge").unwrap();
     node.namespace.ip("link set void up arp off").unwrap();
-    node.namespace
-        .set("net/ipv4/conf/void/route_localnet", "1")
-        .unwrap();
-    node.namespace
-        .ip("route add table local 127.0.1.1 dev void")
-        .unwrap();
+    node.namespace.set("net/ipv4/conf/void/route_localnet", "1").unwrap();
+    node.namespace.ip("route add table local 127.0.1.1 dev void").unwrap();
     for _ in 0..30 {
         has(&get("/", "").await, "task: 2");
     }
@@ -112,8 +95,7 @@ async fn request_with_lost_packets(tasks: &[u32]) {
         return;
     }
     let mut node = node!();
-    node.change(|service| service.tasks = tasks.iter().copied().map(task).collect())
-        .await;
+    node.change(|service| service.tasks = tasks.iter().copied().map(task).collect()).await;
     let lost = tasks.len() * 2;
     let rules = format!(
         "add table ip loss ; add chain ip loss in {{ type filter hook input priority 0 ; }} ; \
@@ -137,20 +119,10 @@ async fn last_task_has_time_to_accept_the_connection() {
 async fn https_serves_only_the_host_of_the_handshake() {
     let mut node = node!();
     let mut client = node.http2().await;
-    let request = Request::get("https://s.test/")
-        .header("cookie", "a=1")
-        .header("cookie", "b=2");
-    let response = client
-        .send_request(request.body(full("hi")).unwrap())
-        .await
-        .unwrap();
+    let request = Request::get("https://s.test/").header("cookie", "a=1").header("cookie", "b=2");
+    let response = client.send_request(request.body(full("hi")).unwrap()).await.unwrap();
     let seen = response.collect().await.unwrap().to_bytes();
-    for part in [
-        "cookie: a=1; b=2",
-        " host: s.test",
-        "proto: https",
-        " 2 bytes",
-    ] {
+    for part in ["cookie: a=1; b=2", " host: s.test", "proto: https", " 2 bytes"] {
         has(&String::from_utf8_lossy(&seen).replace('{', " "), part);
     }
     let request = Request::get("https://a.test/").body(full("")).unwrap();
@@ -160,16 +132,10 @@ async fn https_serves_only_the_host_of_the_handshake() {
 #[tokio::test]
 async fn http_redirects_once_there_is_a_certificate() {
     let mut node = node!();
-    has(
-        &get("s.test:80/x?y", "").await,
-        "location: https://s.test/x?y",
-    );
+    has(&get("s.test:80/x?y", "").await, "location: https://s.test/x?y");
     node.table.https_port = 8443;
     node.apply().await;
-    has(
-        &get("s.test/", "").await,
-        "308 Permanent Redirect\r\nlocation: https://s.test:8443/",
-    );
+    has(&get("s.test/", "").await, "308 Permanent Redirect\r\nlocation: https://s.test:8443/");
     node.tls(&TLS12).await.unwrap();
     node.proxy.set_keys(Keys::default()).await;
     node.apply().await;
@@ -191,18 +157,9 @@ async fn challenges_are_answered_without_state() {
 #[tokio::test]
 async fn cookie_and_matches_select_the_side() {
     let mut node = node!();
-    let matches = [false, true].map(|is_cookie| Match {
-        is_cookie,
-        name: "Beta".into(),
-        value: "1".into(),
-    });
-    let trial = |share| {
-        Some(Trial {
-            share,
-            is_shadow: false,
-            matches: matches.to_vec(),
-        })
-    };
+    let matches =
+        [false, true].map(|is_cookie| Match { is_cookie, name: "Beta".into(), value: "1".into() });
+    let trial = |share| Some(Trial { share, is_shadow: false, matches: matches.to_vec() });
     node.table.services[0].tasks.push(task(2));
     node.change(|service| service.trial = trial(30)).await;
     has(&get("/", "cookie: swarm-trial=29\n").await, "task: 2");
@@ -210,11 +167,7 @@ async fn cookie_and_matches_select_the_side() {
     for _ in 0..20 {
         let first = get("/", "").await;
         has(&first, "cache-control: private, max-age=9");
-        let next = get(
-            "/",
-            &format!("cookie: {}\n", header(&first, "set-cookie").unwrap()),
-        )
-        .await;
+        let next = get("/", &format!("cookie: {}\n", header(&first, "set-cookie").unwrap())).await;
         assert_eq!(header(&first, "task"), header(&next, "task"));
         assert_eq!(header(&next, "set-cookie"), None);
     }
@@ -232,19 +185,12 @@ async fn shadow_copies_are_counted_and_limited() {
     let mut node = node!();
     node.table.services[0].tasks.push(task(2));
     node.change(|service| {
-        service.trial = Some(Trial {
-            share: 100,
-            is_shadow: true,
-            matches: vec![],
-        })
+        service.trial = Some(Trial { share: 100, is_shadow: true, matches: vec![] })
     })
     .await;
     has(&raw("DELETE / HTTP/1.0\nhost: a.test\n\n").await, "task: 1");
     has(&get("/close?2", "").await, "task: 1");
-    until("the copy", async || {
-        node.responses(true).await == [0, 0, 0, 0, 1]
-    })
-    .await;
+    until("the copy", async || node.responses(true).await == [0, 0, 0, 0, 1]).await;
     for _ in 0..150 {
         has(&get("/hang?2", "").await, "task: 1");
     }
@@ -255,10 +201,7 @@ async fn shadow_copies_are_counted_and_limited() {
 async fn requests_that_hang_break_off_or_end_with_a_grpc_error_are_errors() {
     let mut node = node!();
     let has_errors = async |node: &crate::node::Node, count| {
-        until("the error", async || {
-            node.counts(false).await.other_errors == count
-        })
-        .await;
+        until("the error", async || node.counts(false).await.other_errors == count).await;
     };
     let hanging = send("GET /hang?1 HTTP/1.1\nhost: a.test\n\n").await;
     until("the request", async || node.tasks.hung.load(SeqCst) == 1).await;

@@ -39,40 +39,24 @@ async fn both_directions_stream_with_trailers() {
         if has_trailers {
             let trailers =
                 ["grpc-status", "x-real-ip"].map(|name| (name.parse().unwrap(), 0.into()));
-            frames
-                .send(Ok(Frame::trailers(HeaderMap::from_iter(trailers))))
-                .await
-                .unwrap();
+            frames.send(Ok(Frame::trailers(HeaderMap::from_iter(trailers)))).await.unwrap();
         }
         drop(frames);
         let rest = with_timeout(response.collect()).await.unwrap();
-        assert_eq!(
-            rest.trailers().map(HeaderMap::len),
-            has_trailers.then_some(1)
-        );
+        assert_eq!(rest.trailers().map(HeaderMap::len), has_trailers.then_some(1));
         let large = Request::post("https://s.test/echo").body(full(&"x".repeat(3 << 20)));
         let response = client.send_request(large.unwrap()).await.unwrap();
-        assert_eq!(
-            with_timeout(response.collect())
-                .await
-                .unwrap()
-                .to_bytes()
-                .len(),
-            3 << 20
-        );
+        assert_eq!(with_timeout(response.collect()).await.unwrap().to_bytes().len(), 3 << 20);
     }
 }
 
 #[tokio::test]
 async fn upload_outlasts_the_timeout() {
     let mut node = node!();
-    node.change(|service| service.routes[0].timeout_ms = 2000)
-        .await;
+    node.change(|service| service.routes[0].timeout_ms = 2000).await;
     let length = short_or_long(4, 121);
-    let mut stream = send(&format!(
-        "PUT / HTTP/1.0\nhost: a.test\ncontent-length: {length}\n\n"
-    ))
-    .await;
+    let mut stream =
+        send(&format!("PUT / HTTP/1.0\nhost: a.test\ncontent-length: {length}\n\n")).await;
     let mut pace = tokio::time::interval(Duration::from_secs(1));
     for _ in 0..length {
         pace.tick().await;
@@ -89,11 +73,8 @@ async fn thousand_websockets_survive_hundred_changes() {
         sockets.push(websocket().await);
     }
     for number in 0..100 {
-        node.table
-            .services
-            .push(service(&format!("{number}.test"), "", 1));
-        node.change(|service| service.tasks = vec![task(number)])
-            .await;
+        node.table.services.push(service(&format!("{number}.test"), "", 1));
+        node.change(|service| service.tasks = vec![task(number)]).await;
     }
     for socket in &mut sockets {
         echoes(socket).await;

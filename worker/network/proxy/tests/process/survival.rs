@@ -35,10 +35,7 @@ async fn taken_port_is_reported_and_retried() {
     assert_eq!(node.proxy.status().await.unwrap().taken_ports, [444]);
     has(&get("/", "").await, "1.1 200");
     drop(other);
-    until("the port", async || {
-        node.tls(&rustls::version::TLS13).await.is_ok()
-    })
-    .await;
+    until("the port", async || node.tls(&rustls::version::TLS13).await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -82,13 +79,7 @@ async fn crash_under_load_refuses_no_connection() {
 async fn stopped_process_is_replaced() {
     let node = node!();
     node.signal(Signal::STOP);
-    until("an error", async || {
-        node.proxy
-            .set_table(Some(node.table.clone()))
-            .await
-            .is_err()
-    })
-    .await;
+    until("an error", async || node.proxy.set_table(Some(node.table.clone())).await.is_err()).await;
     has(&get("/", "").await, "1.1 200");
 }
 
@@ -102,11 +93,7 @@ async fn upgrade_under_load_fails_no_request() {
         (websocket().await, send(REQUEST).await, node.http2().await);
     read(&mut idle, Some("bytes")).await;
     http2
-        .send_request(
-            http::Request::get("https://s.test/")
-                .body(full(""))
-                .unwrap(),
-        )
+        .send_request(http::Request::get("https://s.test/").body(full("")).unwrap())
         .await
         .unwrap();
     let load = join_all((0..4).map(async |_| {
@@ -129,10 +116,7 @@ async fn upgrade_under_load_fails_no_request() {
         until("GOAWAY", async || http2.is_closed()).await;
         echoes(&mut socket).await;
         drop((socket, idle));
-        until("the old process to end", async || {
-            !node.pids().contains(&old)
-        })
-        .await;
+        until("the old process to end", async || !node.pids().contains(&old)).await;
         is_done.set(true);
     };
     tokio::join!(load, upgrade);

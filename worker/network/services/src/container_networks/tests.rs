@@ -3,10 +3,7 @@
 use super::*;
 
 fn endpoint(network: &str) -> NetworkEndpoint {
-    NetworkEndpoint {
-        network: network.to_owned(),
-        ..NetworkEndpoint::default()
-    }
+    NetworkEndpoint { network: network.to_owned(), ..NetworkEndpoint::default() }
 }
 
 fn port(published_port: u16, target_port: u16, address: &str) -> PublishedPort {
@@ -50,11 +47,7 @@ fn network_modes_follow_docker() {
         ("host", &[], "target=host"),
         ("none", &[], "target=none"),
         ("container:db", &[], "shares=db"),
-        (
-            "host",
-            &["front"],
-            "network mode host excludes other networks",
-        ),
+        ("host", &["front"], "network mode host excludes other networks"),
         ("", &["host"], "\"host\" is not a network"),
         ("", &[""], "\"\" is not a network"),
     ] {
@@ -72,54 +65,21 @@ fn network_modes_follow_docker() {
 fn published_and_exposed_ports() {
     for (mode, ports, publish_all, expected) in [
         ("", vec![port(8080, 80, "")], false, "bridge 8080:80/tcp"),
-        (
-            "",
-            vec![port(0, 80, "0.0.0.0")],
-            false,
-            "bridge 0.0.0.0:0:80/tcp",
-        ),
-        (
-            "",
-            vec![port(1, 80, "127.0.0.1")],
-            false,
-            "bridge 127.0.0.1:1:80/tcp",
-        ),
+        ("", vec![port(0, 80, "0.0.0.0")], false, "bridge 0.0.0.0:0:80/tcp"),
+        ("", vec![port(1, 80, "127.0.0.1")], false, "bridge 127.0.0.1:1:80/tcp"),
         ("", vec![], true, "bridge 0:9/sctp 0:80/tcp 0:81/tcp"),
-        (
-            "",
-            vec![port(1, 80, "")],
-            true,
-            "bridge 1:80/tcp 0:9/sctp 0:81/tcp",
-        ),
+        ("", vec![port(1, 80, "")], true, "bridge 1:80/tcp 0:9/sctp 0:81/tcp"),
         // The program binds its ports itself.
         ("host", vec![port(1, 80, "")], true, "target=host"),
-        (
-            "container:db",
-            vec![port(1, 80, "")],
-            false,
-            "ports belong to the container",
-        ),
+        ("container:db", vec![port(1, 80, "")], false, "ports belong to the container"),
         (
             "",
-            vec![PublishedPort {
-                protocol: Protocol::Udp,
-                ..port(1, 80, "::1")
-            }],
+            vec![PublishedPort { protocol: Protocol::Udp, ..port(1, 80, "::1") }],
             false,
             "port 80 cannot be published at ::1",
         ),
-        (
-            "",
-            vec![port(1, 0, "")],
-            false,
-            "the container port of a published port is required",
-        ),
-        (
-            "",
-            vec![port(1, 80, ""); 1025],
-            false,
-            "1025 published ports exceed the limit",
-        ),
+        ("", vec![port(1, 0, "")], false, "the container port of a published port is required"),
+        ("", vec![port(1, 80, ""); 1025], false, "1025 published ports exceed the limit"),
     ] {
         let spec = LocalSpec {
             network_mode: NetworkMode::new(mode),
@@ -148,33 +108,15 @@ fn addresses_and_names_are_checked() {
     assert_eq!(full.unwrap().mac, Some([2, 0x42, 0xac, 0x11, 0, 2]));
     for (change, expected) in [
         (
-            (|it| {
-                it.ips = ["10.1.0.5", "10.1.0.6"]
-                    .map(|ip| ip.parse().unwrap())
-                    .to_vec()
-            }) as fn(&mut NetworkEndpoint),
+            (|it| it.ips = ["10.1.0.5", "10.1.0.6"].map(|ip| ip.parse().unwrap()).to_vec())
+                as fn(&mut NetworkEndpoint),
             "10.1.0.6 on network front: use at most one address",
         ),
-        (
-            |it| it.mac_address = "1:2:3:4:5:6".to_owned(),
-            "is not a valid MAC",
-        ),
-        (
-            |it| it.mac_address = "01:00:00:00:00:01".to_owned(),
-            "is not a valid MAC",
-        ),
-        (
-            |it| it.mac_address = "02:42:ac:11:00".to_owned(),
-            "is not a valid MAC",
-        ),
-        (
-            |it| it.aliases = vec!["a b".to_owned()],
-            "\"a b\" is not a valid name",
-        ),
-        (
-            |it| it.aliases = vec!["a".to_owned(); 65],
-            "more than 64 aliases",
-        ),
+        (|it| it.mac_address = "1:2:3:4:5:6".to_owned(), "is not a valid MAC"),
+        (|it| it.mac_address = "01:00:00:00:00:01".to_owned(), "is not a valid MAC"),
+        (|it| it.mac_address = "02:42:ac:11:00".to_owned(), "is not a valid MAC"),
+        (|it| it.aliases = vec!["a b".to_owned()], "\"a b\" is not a valid name"),
+        (|it| it.aliases = vec!["a".to_owned(); 65], "more than 64 aliases"),
         (
             |it| {
                 it.network = "bridge".to_owned();

@@ -27,10 +27,7 @@ pub(crate) async fn check(
         Ok(found) if found.is_empty() => return Checked::default(),
         Ok(found) => found,
         Err(problem) => {
-            return Checked {
-                unrepaired: vec![problem],
-                ..Checked::default()
-            };
+            return Checked { unrepaired: vec![problem], ..Checked::default() };
         }
     };
     for one in &found {
@@ -43,10 +40,7 @@ pub(crate) async fn check(
         Ok(left) => left.into_iter().map(|one| one.description).collect(),
         Err(problem) => vec![problem],
     };
-    Checked {
-        differences: found,
-        unrepaired: left,
-    }
+    Checked { differences: found, unrepaired: left }
 }
 
 async fn differences(
@@ -69,11 +63,7 @@ fn compare(
 ) -> Vec<NetworkDifference> {
     let mut found = Vec::new();
     let mut note = |network, what| {
-        found.push(NetworkDifference {
-            kind: KIND.to_owned(),
-            network,
-            description: what,
-        });
+        found.push(NetworkDifference { kind: KIND.to_owned(), network, description: what });
     };
     let answered: BTreeSet<&str> = status.sandboxes.iter().map(|id| id.as_str()).collect();
     let wanted: BTreeSet<&str> = sandboxes.iter().map(TaskId::as_str).collect();
@@ -85,10 +75,7 @@ fn compare(
     }
     let known = &status.networks;
     for network in known.keys().filter(|id| !sent.contains_key(id)) {
-        note(
-            Some(*network),
-            format!("remove DNS records of network {network}"),
-        );
+        note(Some(*network), format!("remove DNS records of network {network}"));
     }
     for (id, records) in sent {
         let mut rest = known.get(id).cloned().unwrap_or_default();
@@ -100,10 +87,7 @@ fn compare(
         }
         for owner in rest.into_keys() {
             let name = &records.name;
-            note(
-                Some(*id),
-                format!("remove DNS records of {owner} on {name}"),
-            );
+            note(Some(*id), format!("remove DNS records of {owner} on {name}"));
         }
     }
     found
@@ -137,10 +121,7 @@ mod tests {
             (records.network, sets.collect())
         };
         Status {
-            sandboxes: sandboxes
-                .iter()
-                .map(|task| task.as_str().parse().unwrap())
-                .collect(),
+            sandboxes: sandboxes.iter().map(|task| task.as_str().parse().unwrap()).collect(),
             networks: networks.iter().map(status).collect(),
             ..Status::default()
         }

@@ -9,11 +9,7 @@ fn network(number: u128, name: &str, ingress: bool) -> Network {
     Network {
         id: NetworkId::from_number(number),
         meta: Meta::default(),
-        spec: NetworkSpec {
-            name: name.to_owned(),
-            ingress,
-            ..NetworkSpec::default()
-        },
+        spec: NetworkSpec { name: name.to_owned(), ingress, ..NetworkSpec::default() },
         subnets: vec![],
     }
 }
@@ -40,11 +36,8 @@ fn till(network: NetworkId, service: ServiceId) -> TaskEndpoint {
 
 #[test]
 fn records_are_derived_per_network() {
-    let (web, other, ingress) = (
-        network(1, "web", false),
-        network(2, "other", false),
-        network(3, "ingress", true),
-    );
+    let (web, other, ingress) =
+        (network(1, "web", false), network(2, "other", false), network(3, "ingress", true));
     let service = ServiceEndpoint {
         service: ServiceId::from_number(7),
         name: "shop".to_owned(),
@@ -53,46 +46,27 @@ fn records_are_derived_per_network() {
         candidate_share: 0,
         routing: types::endpoint_table::Routing::default(),
         ports: vec![],
-        virtual_ips: vec![VirtualIp {
-            network: web.id,
-            address: "10.0.1.2/24".parse().unwrap(),
-        }],
-        aliases: vec![
-            (web.id, "store".to_owned()),
-            (other.id, "elsewhere".to_owned()),
-        ],
+        virtual_ips: vec![VirtualIp { network: web.id, address: "10.0.1.2/24".parse().unwrap() }],
+        aliases: vec![(web.id, "store".to_owned()), (other.id, "elsewhere".to_owned())],
     };
     let task = till(web.id, service.service);
     let networks = [web.clone(), other.clone(), ingress];
     let endpoints = EndpointTable {
-        networks: networks
-            .into_iter()
-            .map(|one| (one.id, Arc::new(one)))
-            .collect(),
+        networks: networks.into_iter().map(|one| (one.id, Arc::new(one))).collect(),
         tasks: [(task.task, Arc::new(task))].into(),
         services: [(service.service, Arc::new(service))].into(),
         ..EndpointTable::default()
     };
     let found = records(&endpoints);
-    assert_eq!(
-        found.keys().copied().collect::<Vec<_>>(),
-        [web.id, other.id]
-    );
-    let [shop] = &found[&web.id].sets[..] else {
-        panic!("{found:?}")
-    };
+    assert_eq!(found.keys().copied().collect::<Vec<_>>(), [web.id, other.id]);
+    let [shop] = &found[&web.id].sets[..] else { panic!("{found:?}") };
     assert_eq!(shop.names, ["shop", "store"]);
-    assert_eq!(
-        shop.virtual_ips,
-        ["10.0.1.2".parse::<std::net::IpAddr>().unwrap()]
-    );
+    assert_eq!(shop.virtual_ips, ["10.0.1.2".parse::<std::net::IpAddr>().unwrap()]);
     assert_eq!(
         shop.tasks[0].names[1..],
         ["shop.1", "0000000000000", "till"].map(|one| one[..one.len().min(12)].to_owned())
     );
-    let [elsewhere] = &found[&other.id].sets[..] else {
-        panic!("{found:?}")
-    };
+    let [elsewhere] = &found[&other.id].sets[..] else { panic!("{found:?}") };
     assert!(elsewhere.virtual_ips.is_empty() && elsewhere.tasks.is_empty());
 }
 
@@ -107,10 +81,7 @@ fn name_is_hidden_on_networks_without_its_service() {
         candidate_share: 0,
         routing: types::endpoint_table::Routing::default(),
         ports: vec![],
-        virtual_ips: vec![VirtualIp {
-            network: web.id,
-            address: "10.0.1.2/24".parse().unwrap(),
-        }],
+        virtual_ips: vec![VirtualIp { network: web.id, address: "10.0.1.2/24".parse().unwrap() }],
         aliases: vec![],
     };
     let mut task = till(web.id, service.service);
@@ -120,10 +91,7 @@ fn name_is_hidden_on_networks_without_its_service() {
         let endpoints = EndpointTable {
             networks: networks.map(|one| (one.id, Arc::new(one))).collect(),
             tasks: [(task.task, Arc::new(task))].into(),
-            services: service
-                .map(|one| (one.service, Arc::new(one)))
-                .into_iter()
-                .collect(),
+            services: service.map(|one| (one.service, Arc::new(one))).into_iter().collect(),
             ..EndpointTable::default()
         };
         records(&endpoints)
@@ -138,23 +106,13 @@ fn name_is_hidden_on_networks_without_its_service() {
     });
     for service in [Some(service.clone()), None] {
         let found = sent(task.clone(), service);
-        let [set] = &found[&side.id].sets[..] else {
-            panic!("{found:?}")
-        };
+        let [set] = &found[&side.id].sets[..] else { panic!("{found:?}") };
         assert!(set.names.is_empty() && set.virtual_ips.is_empty());
         let names = [format!("shop.1.{id}"), "shop.1".to_owned()];
         assert_eq!(set.tasks[0].names[..2], names);
         assert_eq!(set.tasks[0].names[3..], ["till", "probe"]);
     }
-    let rr = ServiceEndpoint {
-        mode: EndpointMode::Dnsrr,
-        virtual_ips: vec![],
-        ..service
-    };
+    let rr = ServiceEndpoint { mode: EndpointMode::Dnsrr, virtual_ips: vec![], ..service };
     let found = sent(task, Some(rr));
-    assert_eq!(
-        found[&web.id].sets[0].names,
-        ["shop"],
-        "its tasks have the addresses"
-    );
+    assert_eq!(found[&web.id].sets[0].names, ["shop"], "its tasks have the addresses");
 }

@@ -16,10 +16,8 @@ pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSe
                 && task.attachments.iter().any(|it| it.network == network)
         })
     };
-    let tried = endpoints
-        .services
-        .values()
-        .filter(|it| it.candidate_share > 0 && serves(it.service, true));
+    let tried =
+        endpoints.services.values().filter(|it| it.candidate_share > 0 && serves(it.service, true));
     let switched = tried.filter(|it| it.candidate_share == 100 || !serves(it.service, false));
     switched.map(|it| it.service).collect()
 }
@@ -31,24 +29,17 @@ pub(super) fn add_candidate(
     task: &TaskRecord,
 ) {
     let next = |name: &String| format!("next.{name}");
-    let set = sets
-        .entry(next(&service.owner))
-        .or_insert_with_key(|owner| RecordSet {
-            owner: owner.clone(),
-            names: service.names.iter().map(next).collect(),
-            virtual_ips: vec![],
-            ..service
-        });
-    set.tasks.push(TaskRecord {
-        names: vec![],
-        ..task.clone()
+    let set = sets.entry(next(&service.owner)).or_insert_with_key(|owner| RecordSet {
+        owner: owner.clone(),
+        names: service.names.iter().map(next).collect(),
+        virtual_ips: vec![],
+        ..service
     });
+    set.tasks.push(TaskRecord { names: vec![], ..task.clone() });
 }
 
 /// Leaves a task only the names that the other side does not have.
 pub(super) fn hide(record: &mut TaskRecord, task: &TaskEndpoint) {
     record.is_serving = false;
-    record
-        .names
-        .retain(|name| *name != task.name && *name != task.hostname);
+    record.names.retain(|name| *name != task.name && *name != task.hostname);
 }

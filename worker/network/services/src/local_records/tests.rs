@@ -82,9 +82,7 @@ fn containers_are_known_on_own_networks_only() {
         container(5, "peer", "bridge", "web"),
         container(6, "stopped", "front", "web"),
     ];
-    let running = all
-        .iter()
-        .filter(|(networks, _)| networks.name() != "stopped");
+    let running = all.iter().filter(|(networks, _)| networks.name() != "stopped");
     let sandboxes = running.map(|(_, sandbox)| (sandbox.task, sandbox.clone()));
     let containers = all.iter();
     let containers = containers.map(|(networks, one)| (one.task, Arc::new(networks.clone())));

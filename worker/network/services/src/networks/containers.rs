@@ -40,9 +40,7 @@ impl Networks {
     /// The IPv4 address of a running container on the default bridge.
     pub fn default_bridge_address(&self, id: TaskId) -> Option<IpAddr> {
         let interfaces = self.sandbox(id)?.interfaces;
-        let on_it = interfaces
-            .iter()
-            .find(|one| one.network == Some(DEFAULT_BRIDGE));
+        let on_it = interfaces.iter().find(|one| one.network == Some(DEFAULT_BRIDGE));
         on_it?.address(true)
     }
 
@@ -59,10 +57,7 @@ impl Networks {
         is_running: bool,
     ) -> Result<LocalSpec, LocalNetworkError> {
         let mut spec = listed(spec)?;
-        let added = check(LocalSpec {
-            networks: vec![endpoint.clone()],
-            ..LocalSpec::default()
-        })?;
+        let added = check(LocalSpec { networks: vec![endpoint.clone()], ..LocalSpec::default() })?;
         self.check_addresses(&added)?;
         let id = match self.is_of_swarm(&endpoint.network) {
             true => self.swarm_network(&endpoint.network),
@@ -337,9 +332,7 @@ fn service_at(endpoints: &EndpointTable, port: &PublishedPort) -> Option<String>
 
 /// Adds names and options to an endpoint, and replaces those of its addresses that are given again.
 fn add_settings(endpoint: &mut NetworkEndpoint, added: NetworkEndpoint) {
-    endpoint
-        .aliases
-        .retain(|alias| !added.aliases.contains(alias));
+    endpoint.aliases.retain(|alias| !added.aliases.contains(alias));
     endpoint.aliases.extend(added.aliases);
     endpoint.driver_options.extend(added.driver_options);
     if added.gateway_priority != 0 {
@@ -365,10 +358,7 @@ pub(super) fn listed(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
             spec.network_mode
         )));
     }
-    let mut listed = LocalSpec {
-        network_mode: NetworkMode::Listed,
-        ..spec.clone()
-    };
+    let mut listed = LocalSpec { network_mode: NetworkMode::Listed, ..spec.clone() };
     if networks.endpoints.len() > listed.networks.len() {
         // The mode has the first one.
         let first = NetworkEndpoint {

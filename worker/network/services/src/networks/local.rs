@@ -84,17 +84,8 @@ impl Networks {
         }
         let id = NetworkId::generate(&mut OsRandom);
         let now = Timestamp::now();
-        let meta = Meta {
-            created_at: now,
-            updated_at: now,
-            ..Meta::default()
-        };
-        let network = Network {
-            id,
-            meta,
-            spec,
-            subnets: Vec::new(),
-        };
+        let meta = Meta { created_at: now, updated_at: now, ..Meta::default() };
+        let network = Network { id, meta, spec, subnets: Vec::new() };
         self.network.create_network(network.clone()).await?;
         self.report("create", &network);
         Ok(id)
@@ -123,18 +114,10 @@ impl Networks {
         let all = self.network.networks();
         let mut networks: Vec<_> = all.values().cloned().collect();
         networks.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        let drivers = [
-            NetworkDriver::Bridge,
-            NetworkDriver::Host,
-            NetworkDriver::None,
-        ];
+        let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
         let next = || self.next_pool(&running);
-        let known = drivers.map(|driver| {
-            (
-                predefined_network(driver, &running, next, self.opened_at),
-                true,
-            )
-        });
+        let known = drivers
+            .map(|driver| (predefined_network(driver, &running, next, self.opened_at), true));
         let own = networks.into_iter().map(|network| (network, false));
         let all = known.into_iter().chain(own);
         all.map(|(network, is_predefined)| LocalNetwork {
@@ -164,17 +147,15 @@ impl Networks {
     pub fn gateways(&self, interface: &Interface) -> Vec<IpAddr> {
         let own = self.network.networks();
         let network = interface.network.and_then(|id| own.get(&id));
-        let has_way_out = network.map_or(interface.network == Some(DEFAULT_BRIDGE), |network| {
-            !network.spec.internal
-        });
+        let has_way_out = network
+            .map_or(interface.network == Some(DEFAULT_BRIDGE), |network| !network.spec.internal);
         if !has_way_out {
             return interface.gateways.clone();
         }
         let gateway = |address: &IpNet| {
             let mut pools = network.iter().flat_map(|network| &network.spec.pools);
             let pool = pools.find(|pool| pool.subnet.contains(address));
-            pool.and_then(|pool| pool.gateway)
-                .unwrap_or_else(|| network::first_host(*address))
+            pool.and_then(|pool| pool.gateway).unwrap_or_else(|| network::first_host(*address))
         };
         interface.addresses.iter().map(gateway).collect()
     }
@@ -186,10 +167,7 @@ impl Networks {
     }
 
     fn running_on(&self, network: &Network, running: &RunningSandboxes) -> Vec<LocalEndpoint> {
-        if matches!(
-            network.spec.driver,
-            NetworkDriver::Host | NetworkDriver::None
-        ) {
+        if matches!(network.spec.driver, NetworkDriver::Host | NetworkDriver::None) {
             return Vec::new();
         }
         let endpoint = |sandbox: &Sandbox| {
@@ -286,18 +264,12 @@ pub(super) fn select<'a>(
     networks: &'a BTreeMap<NetworkId, Arc<Network>>,
     key: &str,
 ) -> Vec<&'a Arc<Network>> {
-    syntax::key::select(networks.values(), key, |network| {
-        (network.id.as_str(), &network.spec.name)
-    })
+    syntax::key::select(networks.values(), key, |network| (network.id.as_str(), &network.spec.name))
 }
 
 /// The driver of the predefined network with this name.
 fn predefined(name: &str) -> Option<NetworkDriver> {
-    let drivers = [
-        NetworkDriver::Bridge,
-        NetworkDriver::Host,
-        NetworkDriver::None,
-    ];
+    let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
     drivers.into_iter().find(|it| it.to_string() == name)
 }
 
@@ -329,11 +301,7 @@ fn predefined_network(
     }
     Arc::new(Network {
         id: DEFAULT_BRIDGE,
-        meta: Meta {
-            created_at,
-            updated_at: created_at,
-            ..Meta::default()
-        },
+        meta: Meta { created_at, updated_at: created_at, ..Meta::default() },
         spec: NetworkSpec {
             name: driver.to_string(),
             driver,
@@ -442,15 +410,11 @@ fn pool(pool: &AddressPool) -> Result<()> {
     };
     if subnet != subnet.trunc() {
         let network = subnet.trunc();
-        return invalid(format!(
-            "{subnet} is a host address: did you mean {network}?"
-        ));
+        return invalid(format!("{subnet} is a host address: did you mean {network}?"));
     }
     if !prefixes.contains(&subnet.prefix_len()) {
         let (min, max) = (prefixes.start(), prefixes.end());
-        return invalid(format!(
-            "invalid subnet {subnet}: use a prefix of /{min} to /{max}"
-        ));
+        return invalid(format!("invalid subnet {subnet}: use a prefix of /{min} to /{max}"));
     }
     let address = subnet.network();
     let is_unusable = address.is_loopback() || address.is_multicast() || address.is_unspecified();

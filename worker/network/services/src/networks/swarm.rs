@@ -31,9 +31,7 @@ impl Networks {
             return Ok(None);
         };
         let before = listed.networks.len();
-        listed
-            .networks
-            .retain(|one| !self.is_of_swarm(&one.network));
+        listed.networks.retain(|one| !self.is_of_swarm(&one.network));
         if listed.networks.len() == before {
             return Ok(None);
         }

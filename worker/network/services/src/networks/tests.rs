@@ -14,11 +14,6 @@ fn bridge_network_is_attached_only_by_name() {
         aliases: vec!["me".to_owned()],
         ..NetworkAttachmentSpec::default()
     });
-    let [bridge] = &attachments(&task)[..] else {
-        panic!("one network")
-    };
-    assert_eq!(
-        (bridge.network, &bridge.aliases[..]),
-        (DEFAULT_BRIDGE, &["me".to_owned()][..])
-    );
+    let [bridge] = &attachments(&task)[..] else { panic!("one network") };
+    assert_eq!((bridge.network, &bridge.aliases[..]), (DEFAULT_BRIDGE, &["me".to_owned()][..]));
 }

@@ -18,12 +18,8 @@ use crate::{tunnel_address, vxlan};
 
 /// Receives packets until the tunnel ends.
 pub(super) fn run(shared: &Shared) {
-    let mut inlet = RxWorker {
-        shared,
-        opened: vec![0; READ_BYTES],
-        joiner: Coalescer::new(),
-        joining: None,
-    };
+    let mut inlet =
+        RxWorker { shared, opened: vec![0; READ_BYTES], joiner: Coalescer::new(), joining: None };
     let mut buffer = vec![0; READ_BYTES];
     while !shared.ends.load(Ordering::Acquire) {
         let sockets: Vec<&Socket> = std::iter::once(&shared.v4).chain(&shared.v6).collect();
@@ -68,8 +64,7 @@ impl RxWorker<'_> {
             drop(tunn);
             match result {
                 TunnResult::WriteToNetwork(packet) => {
-                    self.shared
-                        .send(packet, packet.len(), **link.endpoint.load());
+                    self.shared.send(packet, packet.len(), **link.endpoint.load());
                     // Packets may have waited for the handshake.
                     input = &[];
                     continue;
@@ -104,10 +99,7 @@ impl RxWorker<'_> {
     ) -> Option<Arc<Link>> {
         let mut cookie = [0; HANDSHAKE_BYTES];
         for key in &table.keys {
-            match key
-                .limiter
-                .verify_packet(Some(from.ip()), datagram, &mut cookie)
-            {
+            match key.limiter.verify_packet(Some(from.ip()), datagram, &mut cookie) {
                 Ok(Packet::HandshakeInit(packet)) => {
                     let theirs = key.initiator(&packet)?;
                     return table.link_between(key.public, theirs).cloned();
@@ -143,22 +135,16 @@ impl RxWorker<'_> {
         if to[0] & 1 != 0 {
             return count(&counters.unknown);
         }
-        if self
-            .joining
-            .as_ref()
-            .is_none_or(|joining| !Arc::ptr_eq(joining, segment))
-        {
+        if self.joining.as_ref().is_none_or(|joining| !Arc::ptr_eq(joining, segment)) {
             self.flush();
             self.joining = Some(segment.clone());
         }
-        self.joiner
-            .push(frame, |bytes| put(segment, bytes, counters));
+        self.joiner.push(frame, |bytes| put(segment, bytes, counters));
     }
 
     fn flush(&mut self) {
         if let Some(segment) = self.joining.take() {
-            self.joiner
-                .flush(|bytes| put(&segment, bytes, &self.shared.counters));
+            self.joiner.flush(|bytes| put(&segment, bytes, &self.shared.counters));
         }
     }
 }

@@ -62,11 +62,7 @@ impl<'a> TxWorker<'a> {
             shared,
             scratch: Vec::with_capacity(READ_BYTES),
             plain: Vec::with_capacity(READ_BYTES),
-            batch: Batch {
-                bytes: vec![0; BATCH_BYTES + READ_BYTES],
-                len: 0,
-                size: 0,
-            },
+            batch: Batch { bytes: vec![0; BATCH_BYTES + READ_BYTES], len: 0, size: 0 },
         }
     }
 
@@ -83,9 +79,7 @@ impl<'a> TxWorker<'a> {
             return self.answer(segment, frame);
         }
         let peer = segment.peer_of(to).or_else(|| node_of(table, to));
-        let link = peer
-            .and_then(|peer| table.peers.get(&peer))
-            .and_then(|peer| peer.pick());
+        let link = peer.and_then(|peer| table.peers.get(&peer)).and_then(|peer| peer.pick());
         match link {
             Some(link) => self.seal(table.index, segment.vni, link, header, frame),
             None => count(&counters.unknown),
@@ -109,12 +103,7 @@ impl<'a> TxWorker<'a> {
     }
 
     fn seal(&mut self, index: u32, vni: u32, link: &Link, header: VnetHeader, frame: &mut [u8]) {
-        let Self {
-            shared,
-            scratch,
-            plain,
-            batch,
-        } = self;
+        let Self { shared, scratch, plain, batch } = self;
         let to = **link.endpoint.load();
         let source_port = flow(frame);
         let (from, peer) = (tunnel_address(index), tunnel_address(link.peer));

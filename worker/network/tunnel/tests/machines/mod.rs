@@ -60,12 +60,7 @@ impl Machines {
             owner_of_a: None,
             tunnel: None,
         };
-        Some(Self {
-            a: machine(1),
-            b: machine(2),
-            v6: false,
-            _network: network,
-        })
+        Some(Self { a: machine(1), b: machine(2), v6: false, _network: network })
     }
 
     /// Starts both tunnels and assigns addresses.
@@ -122,10 +117,7 @@ impl Machine {
                 vni: VNI,
                 device: DEVICE.to_owned(),
                 mtu: MTU,
-                neighbors: vec![
-                    station(self.index, None),
-                    station(other.index, Some(holder)),
-                ],
+                neighbors: vec![station(self.index, None), station(other.index, Some(holder))],
             }],
         }
     }

@@ -37,53 +37,28 @@ fn attributes_and_links_are_preserved() {
     let file = open(&image.join("sub/file"));
     // The capability CAP_NET_BIND_SERVICE, as in `setcap`.
     let capability = [1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    fsetxattr(
-        &file,
-        "security.capability",
-        &capability,
-        XattrFlags::empty(),
-    )
-    .unwrap();
+    fsetxattr(&file, "security.capability", &capability, XattrFlags::empty()).unwrap();
 
     fill_empty(&open(&image), &open(&volume), false).unwrap();
     let root = volume.metadata().unwrap();
     assert_eq!((root.uid(), root.mode() & 0o7777), (999, 0o700));
     assert_eq!(root.mtime(), image.metadata().unwrap().mtime());
     let copied = volume.join("sub/file").metadata().unwrap();
-    assert_eq!(
-        (copied.uid(), copied.gid(), copied.mode() & 0o7777),
-        (999, 998, 0o4750)
-    );
-    assert_eq!(
-        copied.ino(),
-        volume.join("sub/deep/same").metadata().unwrap().ino()
-    );
-    assert_eq!(
-        std::fs::read(volume.join("sub/deep/same")).unwrap(),
-        b"text"
-    );
+    assert_eq!((copied.uid(), copied.gid(), copied.mode() & 0o7777), (999, 998, 0o4750));
+    assert_eq!(copied.ino(), volume.join("sub/deep/same").metadata().unwrap().ino());
+    assert_eq!(std::fs::read(volume.join("sub/deep/same")).unwrap(), b"text");
     let mut value = [0; 64];
     let file = open(&volume.join("sub/file"));
     let length = fgetxattr(&file, "security.capability", &mut value).unwrap();
     assert_eq!(&value[..length], capability);
     let link = std::fs::read_link(volume.join("link")).unwrap();
     assert_eq!(link, Path::new("/etc/passwd"));
-    assert!(
-        volume
-            .join("fifo")
-            .metadata()
-            .unwrap()
-            .file_type()
-            .is_fifo()
-    );
+    assert!(volume.join("fifo").metadata().unwrap().file_type().is_fifo());
     assert!(!volume.join("null").exists(), "devices are left out");
 
     std::fs::remove_file(volume.join("link")).unwrap();
     fill_empty(&open(&image), &open(&volume), false).unwrap();
-    assert!(
-        !volume.join("link").is_symlink(),
-        "a volume with files is not changed"
-    );
+    assert!(!volume.join("link").is_symlink(), "a volume with files is not changed");
 }
 
 /// Creates files, given as `PATH=TEXT`.
@@ -114,15 +89,9 @@ fn interrupted_copies_are_completed_by_the_next_container() {
     for (left, expected) in [
         (format!("{draft}/a=hal"), "a=image b=image"),
         (format!("{draft}-discarded/a=hal"), "a=image b=image"),
-        (
-            format!("{COMPLETE}/a=first {COMPLETE}/b=first {draft}/a=hal"),
-            "a=first b=first",
-        ),
+        (format!("{COMPLETE}/a=first {COMPLETE}/b=first {draft}/a=hal"), "a=first b=first"),
         (format!("a=first {COMPLETE}/b=first"), "a=first b=first"),
-        (
-            format!("a=program {COMPLETE}/a=first {COMPLETE}/b=first"),
-            "a=program b=first",
-        ),
+        (format!("a=program {COMPLETE}/a=first {COMPLETE}/b=first"), "a=program b=first"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let (image, volume) = (dir.path().join("image"), dir.path().join("volume"));
@@ -148,10 +117,7 @@ fn containers_that_fill_a_volume_at_once_see_all_files() {
             start.wait();
             fill_empty(&open(&image), &open(&volume), false).unwrap();
             let seen = read(&volume);
-            assert!(
-                files[4..].iter().all(|file| seen.contains(file)),
-                "{seen:?}"
-            );
+            assert!(files[4..].iter().all(|file| seen.contains(file)), "{seen:?}");
             std::fs::write(volume.join((10 + number).to_string()), "program").unwrap();
         };
         std::thread::scope(|scope| {

@@ -6,33 +6,11 @@ use super::*;
 /// Returns the action for a call.
 fn run(program: &[Instruction], architecture: u32, number: u32, first: u64) -> u32 {
     let [low, high] = [first as u32, (first >> 32) as u32];
-    let call = [
-        number,
-        architecture,
-        0,
-        0,
-        low,
-        high,
-        0,
-        0,
-        0,
-        0,
-        0,
-        0,
-        0,
-        0,
-        0,
-        0,
-    ];
+    let call = [number, architecture, 0, 0, low, high, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut accumulator = 0;
     let mut at = 0;
     loop {
-        let Instruction {
-            code,
-            jump_true,
-            jump_false,
-            operand,
-        } = program[at];
+        let Instruction { code, jump_true, jump_false, operand } = program[at];
         at += 1;
         let branch = |taken: bool| usize::from(if taken { jump_true } else { jump_false });
         match code {
@@ -66,25 +44,11 @@ fn expected(action: Action, first: u64) -> u32 {
 
 #[test]
 fn filter_matches_the_table() {
-    let firsts = [
-        0,
-        1,
-        8,
-        38,
-        39,
-        40,
-        1 << 32 | 40,
-        0x0001_0000,
-        0x1000_0000,
-        0x0002_0000,
-        0xffff_ffff,
-    ];
+    let firsts =
+        [0, 1, 8, 38, 39, 40, 1 << 32 | 40, 0x0001_0000, 0x1000_0000, 0x0002_0000, 0xffff_ffff];
     for architectures in [X86, ARM64] {
-        for capabilities in [
-            CapabilitySet::DEFAULT,
-            CapabilitySet::ALL,
-            CapabilitySet::SYS_CHROOT,
-        ] {
+        for capabilities in [CapabilitySet::DEFAULT, CapabilitySet::ALL, CapabilitySet::SYS_CHROOT]
+        {
             let program = compile_for(architectures, capabilities);
             for (architecture, number_of) in architectures {
                 for call in SYSTEM_CALLS.iter().filter(|call| number_of(call) != NONE) {
@@ -92,11 +56,7 @@ fn filter_matches_the_table() {
                         let number = number_of(call);
                         let response = run(&program, *architecture, number, first);
                         let wanted = expected(call.class.action(capabilities), first);
-                        assert_eq!(
-                            response, wanted,
-                            "{} {first:#x} {architecture:#x}",
-                            call.name
-                        );
+                        assert_eq!(response, wanted, "{} {first:#x} {architecture:#x}", call.name);
                     }
                 }
             }
@@ -126,22 +86,14 @@ fn unknown_system_call_numbers_are_rejected() {
             ARM | AARCH64 => &arm,
             _ => &x86,
         };
-        assert_eq!(
-            run(program, architecture, number, 0),
-            response,
-            "{architecture:#x} {number}"
-        );
+        assert_eq!(run(program, architecture, number, 0), response, "{architecture:#x} {number}");
     }
 }
 
 #[test]
 fn default_profile_matches_docker() {
-    let call = |name: &str| {
-        SYSTEM_CALLS
-            .iter()
-            .find(|call| call.name == name)
-            .expect("a known call")
-    };
+    let call =
+        |name: &str| SYSTEM_CALLS.iter().find(|call| call.name == name).expect("a known call");
     let number = |name: &str| call(name).x86_64;
     let default = compile_for(X86, CapabilitySet::DEFAULT);
     let all = compile_for(X86, CapabilitySet::ALL);
@@ -171,16 +123,8 @@ fn default_profile_matches_docker() {
         ("perf_event_open", 0, EPERM, ALLOW),
         ("ptrace", 0, ALLOW, ALLOW),
     ] {
-        assert_eq!(
-            run(&default, X86_64, number(name), first),
-            by_default,
-            "{name} {first:#x}"
-        );
-        assert_eq!(
-            run(&all, X86_64, number(name), first),
-            with_all,
-            "{name} {first:#x} with all"
-        );
+        assert_eq!(run(&default, X86_64, number(name), first), by_default, "{name} {first:#x}");
+        assert_eq!(run(&all, X86_64, number(name), first), with_all, "{name} {first:#x} with all");
     }
     // 32-bit programs can create sockets with two different calls. Old C libraries only use `socketcall`.
     for (name, first, response) in [
@@ -192,11 +136,7 @@ fn default_profile_matches_docker() {
     ] {
         let number = call(name).i386;
         for program in [&default, &all] {
-            assert_eq!(
-                run(program, I386, number, first),
-                response,
-                "{name} {first}"
-            );
+            assert_eq!(run(program, I386, number, first), response, "{name} {first}");
         }
     }
 }
@@ -213,18 +153,12 @@ fn table_matches_libc_without_duplicates() {
         ("fchmodat2", libc::SYS_fchmodat2),
         ("mseal", libc::SYS_mseal),
     ] {
-        let call = SYSTEM_CALLS
-            .iter()
-            .find(|call| call.name == name)
-            .expect("a known call");
+        let call = SYSTEM_CALLS.iter().find(|call| call.name == name).expect("a known call");
         assert_eq!(libc::c_long::from(call.x86_64), number, "{name}");
     }
     for (_, number_of) in X86.iter().chain(ARM64) {
-        let mut numbers: Vec<_> = SYSTEM_CALLS
-            .iter()
-            .map(number_of)
-            .filter(|number| *number != NONE)
-            .collect();
+        let mut numbers: Vec<_> =
+            SYSTEM_CALLS.iter().map(number_of).filter(|number| *number != NONE).collect();
         let count = numbers.len();
         numbers.sort_unstable();
         numbers.dedup();
@@ -260,12 +194,7 @@ fn filter_is_short_and_balanced() {
         let mut at = 0;
         let mut accumulator = 0;
         loop {
-            let Instruction {
-                code,
-                jump_true,
-                jump_false,
-                operand,
-            } = program[at];
+            let Instruction { code, jump_true, jump_false, operand } = program[at];
             at += 1;
             steps += 1;
             let taken = match code {

@@ -29,12 +29,7 @@ fn kernel_compares_arguments() {
         ("GT", 0, &[next, above], &[BIG, below, 0]),
         ("LE", 0, &[BIG, below, 0], &[next, above]),
         ("LT", 0, &[BIG - 1, below, 0], &[BIG, next, above]),
-        (
-            "MASKED_EQ",
-            1_i64 << 32 | 2,
-            &[1 << 32 | 2, 9 << 32 | 10],
-            &[BIG, 2, 1 << 32],
-        ),
+        ("MASKED_EQ", 1_i64 << 32 | 2, &[1 << 32 | 2, 9 << 32 | 10], &[BIG, 2, 1 << 32]),
     ] {
         let json = format!(
             r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{{"names": ["lseek"],
@@ -69,27 +64,12 @@ fn first_matching_rule_applies() {
         (vec![rule(70, third), rule(71, "")], 70),
         (vec![rule(70, fourth), rule(71, "")], 71),
         (vec![rule(72, either)], 72),
-        (
-            vec![rule(70, r#", "includes": {"caps": ["CAP_SYS_ADMIN"]}"#)],
-            libc::EBADF,
-        ),
-        (
-            vec![rule(70, r#", "includes": {"caps": ["CAP_CHOWN"]}"#)],
-            70,
-        ),
-        (
-            vec![rule(70, r#", "excludes": {"caps": ["CAP_CHOWN"]}"#)],
-            libc::EBADF,
-        ),
+        (vec![rule(70, r#", "includes": {"caps": ["CAP_SYS_ADMIN"]}"#)], libc::EBADF),
+        (vec![rule(70, r#", "includes": {"caps": ["CAP_CHOWN"]}"#)], 70),
+        (vec![rule(70, r#", "excludes": {"caps": ["CAP_CHOWN"]}"#)], libc::EBADF),
         (vec![rule(70, r#", "includes": {"minKernel": "4.8"}"#)], 70),
-        (
-            vec![rule(70, r#", "includes": {"minKernel": "99.1"}"#)],
-            libc::EBADF,
-        ),
-        (
-            vec![rule(70, r#", "includes": {"arches": ["s390x"]}"#)],
-            libc::EBADF,
-        ),
+        (vec![rule(70, r#", "includes": {"minKernel": "99.1"}"#)], libc::EBADF),
+        (vec![rule(70, r#", "includes": {"arches": ["s390x"]}"#)], libc::EBADF),
     ] {
         assert_eq!(rules(&list.join(",")), expected, "{list:?}");
     }
@@ -104,13 +84,8 @@ fn filter_is_limited_in_length() {
         )
     };
     let rules: Vec<_> = (0..1000).map(condition).collect();
-    let json = format!(
-        r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{}]}}"#,
-        rules.join(",")
-    );
+    let json =
+        format!(r#"{{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{}]}}"#, rules.join(","));
     let error = compile(&profile(&json), CapabilitySet::DEFAULT).unwrap_err();
-    assert!(
-        error.to_string().contains("use fewer conditions"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("use fewer conditions"), "{error}");
 }

@@ -23,19 +23,13 @@ fn swarm(host: HostOptions, managers: usize, workers: usize) -> Option<Lab> {
 
 fn spawn(node: &Node, line: &str) -> Child {
     let mut command = node.ctl_command(&words(line));
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped());
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     command.spawn().unwrap()
 }
 
 fn wait_for_file(path: &Path) {
     wait_for("a file", || {
-        Ok(path
-            .exists()
-            .then_some(())
-            .ok_or_else(|| path.display().to_string()))
+        Ok(path.exists().then_some(()).ok_or_else(|| path.display().to_string()))
     })
     .unwrap();
 }
@@ -43,10 +37,7 @@ fn wait_for_file(path: &Path) {
 /// Starts a move, and returns its client when the task has its stop signal. It runs until `hold` is removed.
 fn held_move(lab: &Lab, source: &Node, target: &Node) -> Child {
     let stopping = hold(source);
-    let client = spawn(
-        lab.node(0),
-        &format!("volume move rows --to {}", target.name()),
-    );
+    let client = spawn(lab.node(0), &format!("volume move rows --to {}", target.name()));
     wait_for_file(&stopping);
     client
 }
@@ -121,11 +112,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
         return;
     };
     let writer = Writer::create(&lab);
-    std::fs::write(
-        file(writer.nodes().0, "rows", "ballast"),
-        vec![1_u8; 64 << 20],
-    )
-    .unwrap();
+    std::fs::write(file(writer.nodes().0, "rows", "ballast"), vec![1_u8; 64 << 20]).unwrap();
     for phase in ["copying", "stopping", "switching"] {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
@@ -172,10 +159,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
 
 #[test]
 fn full_target_leaves_the_task_on_the_source() {
-    let host = HostOptions {
-        state_disk_mib: Some(1024),
-        ..HostOptions::default()
-    };
+    let host = HostOptions { state_disk_mib: Some(1024), ..HostOptions::default() };
     let Some(lab) = swarm(host, 1, 2) else {
         return;
     };
@@ -215,8 +199,7 @@ fn canceled_move_leaves_the_task_on_the_source() {
     let errors = failure(client);
     assert!(errors.contains("a user has canceled"), "{errors}");
     assert_stayed(source, target);
-    lab.node(0)
-        .refuses("volume move wal --cancel", "is not moving");
+    lab.node(0).refuses("volume move wal --cancel", "is not moving");
 }
 
 #[test]
@@ -233,19 +216,13 @@ fn only_one_of_two_moves_of_a_task_begins() {
     let workers = lab.nodes()[1..].iter();
     let targets = workers.filter(|node| node.name() != source.name());
     let start = |(target, volume): (&Node, &str)| {
-        spawn(
-            lab.node(0),
-            &format!("volume move {volume} --to {}", target.name()),
-        )
+        spawn(lab.node(0), &format!("volume move {volume} --to {}", target.name()))
     };
     let targets: Vec<&Node> = targets.collect();
     let mut clients: Vec<Child> = targets.iter().copied().zip(VOLUMES).map(start).collect();
     let refused = wait_for("the refusal", || {
         let has_ended = |client: &mut Child| client.try_wait().unwrap().is_some();
-        Ok(clients
-            .iter_mut()
-            .position(has_ended)
-            .ok_or_else(String::new))
+        Ok(clients.iter_mut().position(has_ended).ok_or_else(String::new))
     })
     .unwrap();
     let errors = failure(clients.remove(refused));
@@ -254,12 +231,8 @@ fn only_one_of_two_moves_of_a_task_begins() {
     // A volume of no task moves between the same nodes in the meantime.
     let target = targets[1 - refused];
     wait_for_file(&stopping);
-    lab.node(0)
-        .run(&format!("volume move other --to {}", target.name()));
-    assert_eq!(
-        std::fs::read(file(target, "other", "text")).unwrap(),
-        b"kept"
-    );
+    lab.node(0).run(&format!("volume move other --to {}", target.name()));
+    assert_eq!(std::fs::read(file(target, "other", "text")).unwrap(), b"kept");
     release(source);
     assert!(clients[0].wait().unwrap().success());
     writer.assert_moved(source, target);
@@ -297,9 +270,7 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
     wait_for("the other names of the old copies", || {
         let names = source.try_run("volume ls --quiet")?;
         let are_old = names.lines().all(|name| name.contains(".moved-"));
-        Ok((are_old && names.lines().count() == 2)
-            .then_some(())
-            .ok_or(names))
+        Ok((are_old && names.lines().count() == 2).then_some(()).ok_or(names))
     })
     .unwrap();
     assert!(source.container_pids().unwrap().is_empty());
@@ -337,12 +308,7 @@ fn interrupted_export_and_import_leave_nothing() {
         .unwrap();
 
         let mut client = spawn(node, "volume import copy -");
-        client
-            .stdin
-            .as_mut()
-            .unwrap()
-            .write_all(&archive[..32 << 20])
-            .unwrap();
+        client.stdin.as_mut().unwrap().write_all(&archive[..32 << 20]).unwrap();
         kill(client);
         wait_for("the removal of the partial import", || {
             let is_left = node.state_dir().join("volumes/.imports/copy").exists();
@@ -382,10 +348,8 @@ fn killed_import_leaves_the_old_files_or_the_new_ones() {
             let may_be_new = input.is_none();
             drop(input);
             // An export is refused until the import has ended.
-            let export = format!(
-                "volume export {name} --output {}",
-                lab.dir().join("now").display()
-            );
+            let export =
+                format!("volume export {name} --output {}", lab.dir().join("now").display());
             wait_for("the end of the import", || Ok(Ok(node.try_run(&export)?))).unwrap();
             let new = std::fs::read(file(node, &name, "ballast")).ok();
             assert_ne!(file(node, &name, "old").exists(), new.is_some(), "{name}");

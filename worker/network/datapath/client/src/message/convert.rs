@@ -39,11 +39,7 @@ impl Sandbox {
     /// Creates the message for a sandbox.
     #[must_use]
     pub fn new(id: &SandboxId, view: &SandboxView) -> Self {
-        let SandboxView {
-            networks,
-            forwarding,
-            dns_port,
-        } = view;
+        let SandboxView { networks, forwarding, dns_port } = view;
         Self {
             id: id.encode(),
             networks: networks.encode(),
@@ -102,9 +98,7 @@ impl From<&PeerStates> for Peers {
                 Liveness::Down => 2,
             },
         };
-        Self {
-            peers: states.iter().map(peer).collect(),
-        }
+        Self { peers: states.iter().map(peer).collect() }
     }
 }
 
@@ -126,20 +120,13 @@ impl Peers {
 impl Status {
     pub fn parse(self) -> Result<crate::Status, Malformed> {
         let network = |network: Network| {
-            let sets = network
-                .sets
-                .into_iter()
-                .map(|set| (set.owner, set.fingerprint));
+            let sets = network.sets.into_iter().map(|set| (set.owner, set.fingerprint));
             Ok((decode("network", network.id)?, sets.collect()))
         };
         let peers = self.peers.map(Peers::parse).transpose()?;
         Ok(crate::Status {
             sandboxes: decode("sandboxes", self.sandboxes)?,
-            networks: self
-                .networks
-                .into_iter()
-                .map(network)
-                .collect::<Result<_, _>>()?,
+            networks: self.networks.into_iter().map(network).collect::<Result<_, _>>()?,
             peers: peers.unwrap_or_default(),
             answered: self.answered,
             forwarded: self.forwarded,
@@ -158,10 +145,7 @@ mod tests {
     fn desired() -> tunnel::DesiredTunnels {
         tunnel::DesiredTunnels {
             index: 3,
-            keys: vec![
-                tunnel::PrivateKey::generate(),
-                tunnel::PrivateKey::generate(),
-            ],
+            keys: vec![tunnel::PrivateKey::generate(), tunnel::PrivateKey::generate()],
             peers: vec![tunnel::PeerNode {
                 index: 4,
                 address: "fd00::4".parse().unwrap(),
@@ -215,26 +199,13 @@ mod tests {
         let mut short = good.clone();
         short.keys[1] = vec![77; 31];
         let error = short.clone().parse().unwrap_err().to_string();
-        assert!(
-            error.contains("keys: it must have 32 bytes") && !error.contains("77"),
-            "{error}"
-        );
+        assert!(error.contains("keys: it must have 32 bytes") && !error.contains("77"), "{error}");
         assert!(!format!("{short:?}").contains("77, 77"));
         let mut odd = good.clone();
         odd.peers[0].address = vec![1; 5];
-        assert!(
-            odd.parse()
-                .unwrap_err()
-                .to_string()
-                .contains("peers: address: [1, 1, 1, 1, 1]")
-        );
+        assert!(odd.parse().unwrap_err().to_string().contains("peers: address: [1, 1, 1, 1, 1]"));
         let mut odd = good;
         odd.networks[0].neighbors[0].mac = vec![1; 7];
-        assert!(
-            odd.parse()
-                .unwrap_err()
-                .to_string()
-                .contains("neighbors: mac")
-        );
+        assert!(odd.parse().unwrap_err().to_string().contains("neighbors: mac"));
     }
 }

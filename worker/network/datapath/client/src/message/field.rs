@@ -133,6 +133,5 @@ fn parse<T: std::str::FromStr<Err: Display>>(text: &str) -> Result<T, Malformed>
 
 /// The error does not contain the bytes, which can be a private key.
 fn bytes<const N: usize>(wire: &[u8]) -> Result<[u8; N], Malformed> {
-    wire.try_into()
-        .map_err(|_| Malformed(format!("it must have {N} bytes, not {}", wire.len())))
+    wire.try_into().map_err(|_| Malformed(format!("it must have {N} bytes, not {}", wire.len())))
 }

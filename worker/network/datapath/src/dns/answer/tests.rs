@@ -8,12 +8,7 @@ use rand::rngs::StdRng;
 use types::NetworkId;
 
 fn task(name: &str, addresses: Vec<IpAddr>) -> TaskRecord {
-    TaskRecord {
-        names: vec![name.to_owned()],
-        addresses,
-        node: None,
-        is_serving: true,
-    }
+    TaskRecord { names: vec![name.to_owned()], addresses, node: None, is_serving: true }
 }
 
 fn zone() -> Zone {
@@ -40,12 +35,7 @@ fn zone_with(count: u16) -> Zone {
         name: String::from("front"),
         sets: vec![
             set("1", "web", vec![[10, 0, 0, 1].into()], many(2)),
-            set(
-                "2",
-                "dual",
-                vec![[10, 0, 0, 2].into(), "fd00::2".parse().unwrap()],
-                vec![],
-            ),
+            set("2", "dual", vec![[10, 0, 0, 2].into(), "fd00::2".parse().unwrap()], vec![]),
             set("3", "many", vec![], many(count)),
             set("4", "none", vec![], vec![]),
         ],
@@ -54,10 +44,7 @@ fn zone_with(count: u16) -> Zone {
 }
 
 fn view() -> SandboxView {
-    SandboxView {
-        networks: vec![NetworkId::from_number(1)],
-        ..SandboxView::default()
-    }
+    SandboxView { networks: vec![NetworkId::from_number(1)], ..SandboxView::default() }
 }
 
 fn query(name: &str, record_type: RecordType) -> Message {
@@ -85,11 +72,7 @@ fn query_name(name: &str, record_type: RecordType) -> Message {
 }
 
 fn data(message: &Message) -> Vec<String> {
-    message
-        .answers
-        .iter()
-        .map(|record| record.data.to_string())
-        .collect()
+    message.answers.iter().map(|record| record.data.to_string()).collect()
 }
 
 #[test]
@@ -103,10 +86,7 @@ fn known_names_are_answered() {
     assert_eq!(reply.answers[0].ttl, VIRTUAL_TTL);
     // Some clients check that the case is unchanged.
     assert_eq!(reply.answers[0].name.to_string(), "WEB.");
-    assert_eq!(
-        query_name("tasks.web", RecordType::A).answers[0].ttl,
-        TASK_DNS_TTL_SECS
-    );
+    assert_eq!(query_name("tasks.web", RecordType::A).answers[0].ttl, TASK_DNS_TTL_SECS);
     assert_eq!(data(&query_name("dual", RecordType::AAAA)), ["fd00::2"]);
     assert_eq!(query_name("dual.front", RecordType::ANY).answers.len(), 2);
     let pointer = query_name("1.0.0.10.in-addr.arpa", RecordType::PTR);
@@ -122,11 +102,7 @@ fn missing_record_type_is_not_nxdomain() {
         ("1.0.0.10.in-addr.arpa", RecordType::A),
     ] {
         let reply = query_name(name, record_type);
-        assert_eq!(
-            reply.metadata.response_code,
-            ResponseCode::NoError,
-            "{name}"
-        );
+        assert_eq!(reply.metadata.response_code, ResponseCode::NoError, "{name}");
         assert_eq!(data(&reply), [""; 0], "{name}");
     }
 }
@@ -135,11 +111,7 @@ fn missing_record_type_is_not_nxdomain() {
 fn other_names_are_forwarded() {
     for name in ["example.org", "webx", "web.back", "9.9.9.10.in-addr.arpa"] {
         let query = query(name, RecordType::A);
-        assert_eq!(
-            query_in(&view(), &query, Transport::Udp),
-            Outcome::Forward,
-            "{name}"
-        );
+        assert_eq!(query_in(&view(), &query, Transport::Udp), Outcome::Forward, "{name}");
     }
     let stranger = SandboxView::default();
     let web = query("web", RecordType::A);
@@ -149,17 +121,11 @@ fn other_names_are_forwarded() {
 #[test]
 fn single_labels_are_forwarded_only_if_enabled() {
     let searching = SandboxView {
-        forwarding: Forwarding {
-            keeps_single_labels: true,
-            ..Forwarding::default()
-        },
+        forwarding: Forwarding { keeps_single_labels: true, ..Forwarding::default() },
         ..view()
     };
     let resolve = |name| query_in(&searching, &query(name, RecordType::A), Transport::Udp);
-    assert_eq!(
-        reply(resolve("other")).metadata.response_code,
-        ResponseCode::NXDomain
-    );
+    assert_eq!(reply(resolve("other")).metadata.response_code, ResponseCode::NXDomain);
     assert_eq!(resolve("other.example"), Outcome::Forward);
     assert_eq!(data(&reply(resolve("web"))), ["10.0.0.1"]);
 }

@@ -35,10 +35,7 @@ fn back() -> NetworkId {
 
 fn zone() -> Zone {
     let mut zone = Zone::default();
-    let web = vec![
-        task(&["web.1.abc", "c1"], 11, 1),
-        task(&["web.2.def"], 12, 2),
-    ];
+    let web = vec![task(&["web.1.abc", "c1"], 11, 1), task(&["web.2.def"], 12, 2)];
     let db = vec![task(&["db.1.ghi"], 21, 1), task(&["db.2.jkl"], 22, 2)];
     zone.set(NetworkRecords {
         network: front(),
@@ -52,12 +49,7 @@ fn zone() -> Zone {
     zone.set(NetworkRecords {
         network: back(),
         name: String::from("back"),
-        sets: vec![set(
-            "s1",
-            &["web"],
-            &[101],
-            vec![task(&["web.1.abc"], 111, 1)],
-        )],
+        sets: vec![set("s1", &["web"], &[101], vec![task(&["web.1.abc"], 111, 1)])],
     });
     zone
 }
@@ -102,11 +94,7 @@ fn names_resolve_like_docker_swarm() {
         ("web", &[], None),
         ("web", &[NetworkId::from_number(3)], None),
     ] {
-        assert_eq!(
-            found(&zone, networks, name),
-            wanted,
-            "{name} on {networks:?}"
-        );
+        assert_eq!(found(&zone, networks, name), wanted, "{name} on {networks:?}");
     }
 }
 
@@ -156,11 +144,7 @@ fn two_services_may_share_an_alias() {
     let mut zone = zone();
     let mut api = set("s3", &["api", "www"], &[3], Vec::new());
     api.version = 2;
-    zone.set(NetworkRecords {
-        network: front(),
-        name: String::from("front.net"),
-        sets: vec![api],
-    });
+    zone.set(NetworkRecords { network: front(), name: String::from("front.net"), sets: vec![api] });
     assert_eq!(found(&zone, &[front()], "www"), Some(vec![1, 3]));
     zone.remove_owners(front(), &[String::from("s1")]);
     assert_eq!(found(&zone, &[front()], "www"), Some(vec![3]));
@@ -173,11 +157,8 @@ fn stopping_tasks_keep_only_their_own_names() {
     tasks[0].is_serving = false;
     let mut db = set("s2", &["db"], &[], tasks.clone());
     db.version = 2;
-    let records = |set| NetworkRecords {
-        network: front(),
-        name: String::from("front.net"),
-        sets: vec![set],
-    };
+    let records =
+        |set| NetworkRecords { network: front(), name: String::from("front.net"), sets: vec![set] };
     zone.set(records(db.clone()));
     assert_eq!(found(&zone, &[front()], "db"), Some(vec![22]));
     assert_eq!(found(&zone, &[front()], "tasks.db"), Some(vec![22]));

@@ -16,15 +16,8 @@ struct Event {
 }
 
 enum EventKind {
-    Arrival {
-        to: usize,
-        content: Vec<u8>,
-    },
-    Alarm {
-        of: usize,
-        incarnation: u32,
-        alarm: TimerEvent,
-    },
+    Arrival { to: usize, content: Vec<u8> },
+    Alarm { of: usize, incarnation: u32, alarm: TimerEvent },
 }
 
 impl PartialEq for Event {
@@ -101,10 +94,7 @@ impl Cluster {
         let identity = Identity::new(id(node), generation, address(node));
         let mut swim = Swim::new(identity, self.random.random());
         let peers: Vec<_> = (0..self.nodes.len())
-            .map(|peer| Peer {
-                node: id(peer),
-                address: address(peer),
-            })
+            .map(|peer| Peer { node: id(peer), address: address(peer) })
             .collect();
         swim.set_peers(&peers);
         self.incarnations[node] += 1;
@@ -120,11 +110,7 @@ impl Cluster {
 
     fn push(&mut self, at_us: u64, kind: EventKind) {
         self.order += 1;
-        self.events.push(Event {
-            at_us,
-            order: self.order,
-            kind,
-        });
+        self.events.push(Event { at_us, order: self.order, kind });
     }
 
     fn execute_effects(&mut self, node: usize) {
@@ -148,14 +134,7 @@ impl Cluster {
                     let after_us = u64::try_from(after.as_micros()).unwrap() + late_us;
                     let incarnation = self.incarnations[node];
                     let of = node;
-                    self.push(
-                        self.now_us + after_us,
-                        EventKind::Alarm {
-                            of,
-                            incarnation,
-                            alarm,
-                        },
-                    );
+                    self.push(self.now_us + after_us, EventKind::Alarm { of, incarnation, alarm });
                 }
             }
         }
@@ -180,11 +159,7 @@ impl Cluster {
                     }
                     to
                 }
-                EventKind::Alarm {
-                    of,
-                    incarnation,
-                    alarm,
-                } => {
+                EventKind::Alarm { of, incarnation, alarm } => {
                     if let Some(swim) = &mut self.nodes[of]
                         && self.incarnations[of] == incarnation
                     {
@@ -390,39 +365,27 @@ fn cluster_recovers_from_asymmetric_partitions_and_restarts() {
 fn removed_peer_is_not_reported() {
     let mut cluster = Cluster::new(3, 1);
     cluster.settle(3 * SECOND_US);
-    let peers = [Peer {
-        node: id(1),
-        address: address(1),
-    }];
+    let peers = [Peer { node: id(1), address: address(1) }];
     cluster.kill(2);
     for node in [0, 1] {
         cluster.nodes[node].as_mut().unwrap().set_peers(&peers);
     }
     let states = cluster.nodes[0].as_ref().unwrap().states();
-    assert_eq!(
-        states.into_iter().collect::<Vec<_>>(),
-        [(id(1), Liveness::Up)]
-    );
+    assert_eq!(states.into_iter().collect::<Vec<_>>(), [(id(1), Liveness::Up)]);
 }
 
 #[test]
 fn removed_peer_stays_alive_for_other_nodes() {
     let mut cluster = Cluster::new(3, 5);
     cluster.settle(3 * SECOND_US);
-    let peers = [Peer {
-        node: id(1),
-        address: address(1),
-    }];
+    let peers = [Peer { node: id(1), address: address(1) }];
     cluster.nodes[0].as_mut().unwrap().set_peers(&peers);
     let has_changes = |cluster: &Cluster| {
         cluster.liveness(2, 1) != Liveness::Up || cluster.liveness(0, 2) != Liveness::Up
     };
     assert!(!cluster.run(5 * SECOND_US, has_changes));
     // After healing, all nodes agree without rediscovery.
-    let all = [1, 2].map(|peer| Peer {
-        node: id(peer),
-        address: address(peer),
-    });
+    let all = [1, 2].map(|peer| Peer { node: id(peer), address: address(peer) });
     cluster.nodes[0].as_mut().unwrap().set_peers(&all);
     cluster.settle(SECOND_US);
 }

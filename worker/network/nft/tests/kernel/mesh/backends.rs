@@ -96,9 +96,7 @@ fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Res
         })
     };
     assert_eq!(download()?, "task1");
-    eventually("the end of the connection", || {
-        Ok(mesh.client.run("ss", "-Htan")?.is_empty())
-    })?;
+    eventually("the end of the connection", || Ok(mesh.client.run("ss", "-Htan")?.is_empty()))?;
     mesh.rules[0].replace(bridges(1), published(&[0]))?;
     assert_eq!(mesh.rules[0].forget_backends(&[task_v4(1)].into())?, 0);
     assert_eq!(download()?, "task0");

@@ -58,9 +58,7 @@ fn udp_client_can_switch_nodes() -> Result<()> {
     let Some(mesh) = Mesh::new(&[0])? else {
         return Ok(());
     };
-    let socket = mesh
-        .client
-        .inside(|| Ok(std::net::UdpSocket::bind("10.0.0.101:45001")?))?;
+    let socket = mesh.client.inside(|| Ok(std::net::UdpSocket::bind("10.0.0.101:45001")?))?;
     socket.set_read_timeout(Some(std::time::Duration::from_secs(1)))?;
     for to in ["10.0.0.1:8080", "10.0.0.3:8080", "10.0.0.1:8080"] {
         socket.connect(to)?;
@@ -85,24 +83,11 @@ fn rejections_by_the_task_reach_the_client() -> Result<()> {
     for (rules, index) in mesh.rules.iter_mut().zip(1..) {
         rules.replace(bridges(index), ports.clone())?;
     }
-    for to in [
-        "10.0.0.1:8081",
-        "10.0.0.3:8081",
-        "[fd00::1]:8081",
-        "[fd00::2]:8081",
-    ] {
+    for to in ["10.0.0.1:8081", "10.0.0.3:8081", "[fd00::1]:8081", "[fd00::2]:8081"] {
         let refused = mesh.client.request(to).expect_err("no server");
-        assert_eq!(
-            error_kind(&refused),
-            Some(ErrorKind::ConnectionRefused),
-            "tcp {to}"
-        );
+        assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused), "tcp {to}");
         let refused = request_udp(&mesh.client.udp(to)?).expect_err("no server");
-        assert_eq!(
-            error_kind(&refused),
-            Some(ErrorKind::ConnectionRefused),
-            "udp {to}"
-        );
+        assert_eq!(error_kind(&refused), Some(ErrorKind::ConnectionRefused), "udp {to}");
     }
     Ok(())
 }

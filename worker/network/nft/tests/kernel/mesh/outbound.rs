@@ -10,10 +10,7 @@ fn containers_have_outbound_access_only() -> Result<()> {
         return Ok(());
     };
     let node = &mesh.nodes[0];
-    let boxes = [
-        container(node, "outbound", 30)?,
-        container(node, "inner", 31)?,
-    ];
+    let boxes = [container(node, "outbound", 30)?, container(node, "inner", 31)?];
     let _outside = mesh.client.serve("outside", 7000)?;
     let _inside = boxes[0].serve("inside", 80)?;
     let mut ports = published(&[0]);
@@ -41,10 +38,7 @@ fn containers_have_outbound_access_only() -> Result<()> {
     assert_eq!((label.as_str(), seen), ("outside", "10.0.0.1".parse()?));
     let (_, seen) = boxes[0].request("[fd00::64]:7000")?;
     assert_eq!(seen, "fd00::1".parse::<IpAddr>()?);
-    assert!(
-        boxes[1].request("10.0.0.101:7000").is_err(),
-        "internal: no way out"
-    );
+    assert!(boxes[1].request("10.0.0.101:7000").is_err(), "internal: no way out");
     // Inbound connections only reach published ports and keep the client's address, also from the
     // container itself.
     let (label, seen) = mesh.client.request("10.0.0.1:9100")?;
@@ -55,10 +49,7 @@ fn containers_have_outbound_access_only() -> Result<()> {
     mesh.client.ip("route add 172.30.0.0/24 via 10.0.0.1")?;
     mesh.client.ip("route add 10.255.0.0/24 via 10.0.0.1")?;
     for direct in ["172.30.0.5:80", "10.255.0.5:80"] {
-        assert!(
-            mesh.client.request(direct).is_err(),
-            "{direct} is not published"
-        );
+        assert!(mesh.client.request(direct).is_err(), "{direct} is not published");
     }
     Ok(())
 }

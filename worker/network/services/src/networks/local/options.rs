@@ -41,9 +41,7 @@ pub struct BridgeDefaults {
 impl BridgeDefaults {
     /// Reads and checks `bridge=KEY=VALUE`.
     pub fn parse_option(text: &str) -> Result<(String, String), String> {
-        let option = text
-            .strip_prefix("bridge=")
-            .and_then(|rest| rest.split_once('='));
+        let option = text.strip_prefix("bridge=").and_then(|rest| rest.split_once('='));
         let (key, value) = option.ok_or("use bridge=KEY=VALUE: other drivers have no defaults")?;
         let option = (key.to_owned(), value.to_owned());
         check(&NetworkSpec {
@@ -72,9 +70,7 @@ pub(super) fn of_default_bridge() -> Labels {
         (HOST_ADDRESS_OPTION, "0.0.0.0"),
         (BRIDGE_NAME_OPTION, name.as_str()),
     ];
-    options
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .into()
+    options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
 /// Rejects unknown options, because a mistyped restriction would have no effect, and invalid values.
@@ -97,15 +93,11 @@ pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
             ));
         }
         if let Some(allowed) = violated_rule(key, value) {
-            return Err(format!(
-                "{value:?} is not a valid value of option {key}: use {allowed}"
-            ));
+            return Err(format!("{value:?} is not a valid value of option {key}: use {allowed}"));
         }
     }
     if known.contains(&"parent") && !spec.options.contains_key("parent") {
-        return Err(format!(
-            "driver {driver} requires a parent interface: use --opt parent=NAME"
-        ));
+        return Err(format!("driver {driver} requires a parent interface: use --opt parent=NAME"));
     }
     Ok(())
 }
@@ -119,10 +111,7 @@ fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
         HOST_ADDRESS_OPTION | SOURCE_OPTION => {
             (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address")
         }
-        MTU_OPTION | "mtu" => (
-            value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
-            "576 to 65535",
-        ),
+        MTU_OPTION | "mtu" => (value.parse::<u16>().is_ok_and(|mtu| mtu >= 576), "576 to 65535"),
         BRIDGE_NAME_OPTION => (
             is_bridge_name(value),
             "up to 15 letters, digits, '_', '.' and '-' that do not start with sw-",

@@ -15,12 +15,8 @@ fn spec(change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
 }
 
 fn with_pool(subnet: &str, change: impl FnOnce(&mut AddressPool)) -> NetworkSpec {
-    let mut pool = AddressPool {
-        subnet: subnet.parse().unwrap(),
-        range: None,
-        gateway: None,
-        aux: [].into(),
-    };
+    let mut pool =
+        AddressPool { subnet: subnet.parse().unwrap(), range: None, gateway: None, aux: [].into() };
     change(&mut pool);
     spec(|spec| {
         spec.ipv6 = subnet.contains(':');
@@ -59,47 +55,17 @@ fn unusable_networks_are_rejected() {
     use NetworkDriver::{Bridge, Host, Macvlan, Overlay};
     for (spec, expected) in [
         (spec(|spec| spec.name.clear()), "invalid network name \"\""),
-        (
-            spec(|spec| spec.name = "-a".to_owned()),
-            "invalid network name",
-        ),
-        (
-            spec(|spec| spec.name = "a b".to_owned()),
-            "invalid network name",
-        ),
-        (
-            spec(|spec| spec.driver = Overlay),
-            "network front requires a swarm",
-        ),
-        (
-            spec(|spec| spec.encrypted = true),
-            "network front requires a swarm",
-        ),
-        (
-            spec(|spec| spec.driver = Host),
-            "only one network of driver host",
-        ),
-        (
-            spec(|spec| spec.driver = Macvlan),
-            "requires a parent interface",
-        ),
+        (spec(|spec| spec.name = "-a".to_owned()), "invalid network name"),
+        (spec(|spec| spec.name = "a b".to_owned()), "invalid network name"),
+        (spec(|spec| spec.driver = Overlay), "network front requires a swarm"),
+        (spec(|spec| spec.encrypted = true), "network front requires a swarm"),
+        (spec(|spec| spec.driver = Host), "only one network of driver host"),
+        (spec(|spec| spec.driver = Macvlan), "requires a parent interface"),
         (spec(|spec| spec.ipv4 = false), "IPv4 cannot be disabled"),
-        (
-            with_option(Bridge, "parent", "eth0"),
-            "does not support option \"parent\"",
-        ),
-        (
-            with_option(Bridge, "mtu", "9"),
-            "\"9\" is not a valid value of option mtu",
-        ),
-        (
-            with_pool("10.1.0.1/24", |_| {}),
-            "did you mean 10.1.0.0/24?",
-        ),
-        (
-            with_pool("10.1.0.0/31", |_| {}),
-            "use a prefix of /8 to /30",
-        ),
+        (with_option(Bridge, "parent", "eth0"), "does not support option \"parent\""),
+        (with_option(Bridge, "mtu", "9"), "\"9\" is not a valid value of option mtu"),
+        (with_pool("10.1.0.1/24", |_| {}), "did you mean 10.1.0.0/24?"),
+        (with_pool("10.1.0.0/31", |_| {}), "use a prefix of /8 to /30"),
         (with_pool("127.1.0.0/24", |_| {}), "has a special purpose"),
         (with_pool("240.1.0.0/24", |_| {}), "has a special purpose"),
         (
@@ -107,9 +73,7 @@ fn unusable_networks_are_rejected() {
             "10.2.0.1 is not a host address of 10.1.0.0/24",
         ),
         (
-            with_pool("10.1.0.0/24", |pool| {
-                pool.range = "10.2.0.0/25".parse().ok()
-            }),
+            with_pool("10.1.0.0/24", |pool| pool.range = "10.2.0.0/25".parse().ok()),
             "range 10.2.0.0/25 is not inside",
         ),
         (
@@ -144,10 +108,7 @@ fn networks_are_found_by_name_and_id() {
         ("0000000000000000000000011", "00000"),
         ("000000000000000000000000", "back"),
         ("00000", "00000"),
-        (
-            "000000",
-            "several networks have an ID that starts with 000000",
-        ),
+        ("000000", "several networks have an ID that starts with 000000"),
         ("fron", "network fron not found"),
         ("", "network  not found"),
     ] {
@@ -173,12 +134,7 @@ fn network_copies_its_configuration() {
     let source = configured(source, &NodeOnlyNetworks::new()).unwrap();
     check(&source).unwrap();
     let id = NetworkId::from_number(1);
-    let network = Network {
-        id,
-        meta: Meta::default(),
-        spec: source,
-        subnets: vec![],
-    };
+    let network = Network { id, meta: Meta::default(), spec: source, subnets: vec![] };
     let networks: NodeOnlyNetworks = [(id, Arc::new(network))].into();
     let mut user = spec(|spec| spec.config_from = Some("wire".to_owned()));
     user.driver = NetworkDriver::Macvlan;

@@ -33,24 +33,15 @@ volumes:
 /// Runs a client of PostgreSQL, and returns its output also if it fails.
 fn postgres(lab: &Lab, line: &str) -> (bool, String) {
     let script = format!("/usr/lib/postgresql/*/bin/{line} 2>&1");
-    let mut command = lab
-        .node(0)
-        .ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]);
+    let mut command = lab.node(0).ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]);
     let output = command.output().unwrap();
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&output.stdout).into_owned(),
-    )
+    (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 fn query(lab: &Lab, line: &str) -> String {
     wait_for("the database", || {
         let (has_succeeded, output) = postgres(lab, line);
-        Ok(if has_succeeded {
-            Ok(output)
-        } else {
-            Err(output)
-        })
+        Ok(if has_succeeded { Ok(output) } else { Err(output) })
     })
     .unwrap()
 }
@@ -69,18 +60,12 @@ fn deploy(lab: &Lab) {
     std::fs::create_dir(&dir).unwrap();
     let dockerfile =
         "FROM busybox:1\nCOPY stack.yaml /\nCMD [\"/bin/busybox\", \"sleep\", \"1000\"]\n";
-    for (name, text) in [
-        ("Dockerfile", dockerfile),
-        ("stack.yaml", STACK),
-        ("password", "horse"),
-    ] {
+    for (name, text) in [("Dockerfile", dockerfile), ("stack.yaml", STACK), ("password", "horse")] {
         std::fs::write(dir.join(name), text).unwrap();
     }
     let dir = dir.display();
     lab.node(0).run(&format!("build --tag web:1 {dir}"));
-    lab.node(0).run(&format!(
-        "stack deploy --wait --compose-file {dir}/stack.yaml shop"
-    ));
+    lab.node(0).run(&format!("stack deploy --wait --compose-file {dir}/stack.yaml shop"));
     query(lab, "pgbench --initialize");
 }
 
@@ -105,8 +90,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
         return;
     };
     for (_, archive) in packages.write_images(lab.dir()).unwrap() {
-        lab.node(0)
-            .run(&format!("image load {}", archive.display()));
+        lab.node(0).run(&format!("image load {}", archive.display()));
     }
     deploy(&lab);
     let old = lab.node(node_of(&lab, "shop_db"));
@@ -114,10 +98,7 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
     let wait_for_commits = || {
         let before = committed.load(Ordering::Relaxed);
         let has_more = || committed.load(Ordering::Relaxed) > before;
-        wait_for("transactions", || {
-            Ok(has_more().then_some(()).ok_or_else(String::new))
-        })
-        .unwrap();
+        wait_for("transactions", || Ok(has_more().then_some(()).ok_or_else(String::new))).unwrap();
     };
     std::thread::scope(|scope| {
         let _stop = Stop(&is_stopped);
@@ -127,28 +108,18 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
             }
         });
         wait_for_commits();
-        lab.node(0).run(&format!(
-            "node update --availability drain --move-volumes --wait {}",
-            old.name()
-        ));
+        lab.node(0)
+            .run(&format!("node update --availability drain --move-volumes --wait {}", old.name()));
         old.run("leave");
         wait_for("the removal", || {
-            Ok(Ok(lab
-                .node(0)
-                .try_run(&format!("node rm {}", old.name()))?))
+            Ok(Ok(lab.node(0).try_run(&format!("node rm {}", old.name()))?))
         })
         .unwrap();
         wait_for_commits();
     });
-    let count = query(
-        &lab,
-        "psql --tuples-only --command 'select count(*) from pgbench_history'",
-    );
+    let count = query(&lab, "psql --tuples-only --command 'select count(*) from pgbench_history'");
     let (rows, committed): (u64, u64) = (count.trim().parse().unwrap(), committed.into_inner());
-    assert!(
-        rows >= committed,
-        "{rows} rows after {committed} transactions"
-    );
+    assert!(rows >= committed, "{rows} rows after {committed} transactions");
     built_service_survives_its_node(&mut lab);
 }
 
@@ -161,19 +132,12 @@ fn built_service_survives_its_node(lab: &mut Lab) {
         let list = "service ps --no-trunc --format {{.ID}}:{{.Node}}:{{.CurrentState}} shop_web";
         let tasks = lab.node(0).try_run(list)?;
         let runs = |task: &&str| task.contains(":Running") && !task.contains(&on_lost);
-        let found = tasks
-            .lines()
-            .find(runs)
-            .and_then(|task| task.split_once(':'));
-        Ok(found
-            .map(|(id, _)| id.to_owned())
-            .ok_or_else(|| tasks.clone()))
+        let found = tasks.lines().find(runs).and_then(|task| task.split_once(':'));
+        Ok(found.map(|(id, _)| id.to_owned()).ok_or_else(|| tasks.clone()))
     })
     .unwrap();
     let seconds = start.elapsed().as_secs_f64();
     println!("the built service runs again {seconds:.1} s after the loss of power");
-    let built = lab
-        .node(0)
-        .run(&format!("exec {task} /bin/busybox cat /stack.yaml"));
+    let built = lab.node(0).run(&format!("exec {task} /bin/busybox cat /stack.yaml"));
     assert_eq!(built.trim(), STACK.trim());
 }

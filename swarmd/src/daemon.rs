@@ -19,7 +19,7 @@ use crate::control_proxy::ControlProxy;
 use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
-use crate::image_transfer::ImageTransfer;
+use crate::peers::Peers;
 use crate::membership::{Init, Initialized, Join, Membership};
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, Options, docker_api, local_socket, monitoring, watchdog};
@@ -46,10 +46,10 @@ impl Daemon {
         let outgoing = NodeEvents::restore(state_dir.agent(), Timestamp::now());
         let journal = outgoing.journal();
         let wireguard = options.engine.wireguard();
-        let image_transfer = ImageTransfer::default();
-        let peers = Arc::new(image_transfer.clone());
+        let peers = Peers::default();
+        let dialer = Arc::new(peers.clone());
         let (dir, events) = (state_dir.images(), journal.clone());
-        let images = Images::open(&dir, options.registries, peers, &tasks, events)?;
+        let images = Images::open(&dir, options.registries, dialer, &tasks, events)?;
         let volumes = open_volumes(&state_dir, &journal)?;
         let (engine, stores) = (options.engine, (&images, &volumes));
         let (labels, warnings) = (options.engine_labels, options.warnings.clone());
@@ -61,7 +61,7 @@ impl Daemon {
         let view = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(view.subscribe());
         let events = EventSource::start(&control, outgoing, &tasks);
-        let nodes = (&control, &image_transfer);
+        let nodes = (&control, &peers);
         let containers = ContainerRouter::new(&machine, nodes, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
@@ -76,7 +76,7 @@ impl Daemon {
             timing: options.raft,
             cert_expiry_min: options.cert_expiry_min,
             secret_drivers: Arc::new(options.secret_drivers),
-            image_transfer,
+            peers,
             image_service,
             registry,
             wireguard,

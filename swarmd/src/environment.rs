@@ -19,7 +19,7 @@ use worker_api::MachineApi;
 use crate::containers::ContainerRouter;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
-use crate::image_transfer::ImageTransfer;
+use crate::peers::Peers;
 use crate::options::RaftTiming;
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, LogLevels, RecentLog, health};
@@ -43,7 +43,7 @@ pub(crate) struct Environment {
     pub(crate) registry: Option<worker::registry::Client>,
     /// `None` if the engine runs no containers.
     pub(crate) wireguard: Option<worker::Wireguard>,
-    pub(crate) image_transfer: ImageTransfer,
+    pub(crate) peers: Peers,
     pub(crate) image_service: ImageTransferService,
     /// Status of the manager, while this node is one.
     pub(crate) monitor: Arc<ArcSwapOption<ManagerMonitor>>,

@@ -37,7 +37,7 @@ mod error;
 mod events;
 pub mod harden;
 mod health;
-mod image_transfer;
+mod peers;
 mod interfaces;
 mod key_rotator;
 mod leave;

@@ -63,7 +63,7 @@ fn compare(packages: &[Package<'_>], problems: &mut Vec<String>) {
                 if !missing.is_empty() && reported.insert(*unit) {
                     problems.push(format!(
                         "`cargo build -p {}` compiles {} again, without the features {missing:?}: add \
-                         them to base/features/Cargo.toml, or features.workspace = true to the package",
+                         them to base/build/features/Cargo.toml, or features.workspace = true to the package",
                         packages[member].name, packages[unit.0].name
                     ));
                 }

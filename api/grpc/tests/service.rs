@@ -222,7 +222,7 @@ async fn earlier_clients_do_not_remove_trusted_keys() {
     let mut server = serve().await;
     let mut cluster = types::testing::cluster();
     cluster.spec.trusted_keys.push(types::trust::TrustedKey {
-        public_key: include_str!("../../../base/signature/src/tests/cosign.pub").to_owned(),
+        public_key: include_str!("../../../base/image/signature/src/tests/cosign.pub").to_owned(),
         ..Default::default()
     });
     let created = server.proposer.propose(vec![Action::Create(cluster.into())]);

@@ -16,7 +16,7 @@ pub(crate) mod progress;
 pub(crate) mod promote;
 pub(crate) mod ps;
 mod rebalance;
-pub(crate) mod release;
+pub(crate) mod settings;
 mod resources;
 mod rm;
 mod rollback;

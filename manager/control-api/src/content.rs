@@ -16,7 +16,7 @@ use types::secret::{Content, ContentId, ContentSpec};
 use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, ServiceSpec, Version};
 
 use crate::api::STALE_RETRIES_MAX;
-use crate::service::{redacted, release};
+use crate::service::{redacted, settings};
 use crate::{ControlApi, Error, Invalid, key, validate};
 
 pub(crate) use kind::ContentKind;
@@ -234,7 +234,7 @@ impl ControlApi {
             }
             let mut changed = batch.services.iter().filter_map(|id| state.service(*id));
             if changed.any(|service| !service.spec.update_steps().is_empty()) {
-                release::check_nodes(&state, RELEASE_LEVEL)?;
+                settings::check_nodes(&state, RELEASE_LEVEL)?;
             }
             self.permit_actions(&batch.actions).await?;
             match self.propose(batch.actions).await {

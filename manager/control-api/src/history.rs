@@ -148,7 +148,7 @@ pub(crate) fn rolled_back(
     let changed = state.rolled_back(stored, earlier, now);
     let name = &stored.spec.name;
     if changed.open_trial().is_some() {
-        crate::service::release::check(state, Some(stored), &changed)?;
+        crate::service::settings::check(state, Some(stored), &changed)?;
     } else if stored.spec.needs_other_tasks(&changed.spec)
         && let Some(obstacle) = scheduler::rollback_obstacle(state, stored, &changed.spec)
     {

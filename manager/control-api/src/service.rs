@@ -4,7 +4,7 @@ pub(crate) mod dependencies;
 mod history;
 mod promote;
 mod rebalance;
-pub(crate) mod release;
+pub(crate) mod settings;
 mod update;
 mod watch;
 
@@ -101,7 +101,7 @@ impl ControlApi {
     ) -> Result<Vec<String>, Error> {
         // Reports errors before it queries the registry.
         resolve(&self.state(), &mut spec.clone())?;
-        release::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
+        settings::check(&self.state(), None, &Service::new(ServiceId::MIN, spec.clone()))?;
         self.check_level(required_level(spec))?;
         let warning = self.resolve_image(spec, image).await?;
         let warnings = validate::warnings(spec).into_iter();
@@ -124,7 +124,7 @@ impl ControlApi {
         }
         let id = ServiceId::generate(&mut self.system.random());
         let mut service = Service::new(id, spec);
-        release::check(state, None, &service)?;
+        settings::check(state, None, &service)?;
         state
             .check_service(id, &service.spec)
             .and_then(|()| state.check_route_conflicts(id, &service.spec))

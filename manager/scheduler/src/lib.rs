@@ -8,7 +8,6 @@
 //! [`VolumeMover`] decides which copy of a moving volume is the valid one. [`Rebalancer`] selects running
 //! tasks that other nodes should have.
 
-mod copies;
 mod failures;
 mod filter;
 mod holders;

@@ -24,7 +24,7 @@ use super::{LocalContainers, Respond, is_for_container, is_for_machine, method};
 use crate::audit::Audit;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
-use crate::image_transfer::{CONTAINER_REQUESTS_MAX, ImageTransfer};
+use crate::peers::{CONTAINER_REQUESTS_MAX, Peers};
 
 /// Responds to users. Clones share all state.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub(crate) struct ContainerRouter {
     containers: LocalContainers,
     audit: Audit,
     control: ControlProxy,
-    nodes: ImageTransfer,
+    nodes: Peers,
     /// Limits the requests to other nodes.
     forwarded: Arc<Semaphore>,
     stop: CancellationToken,
@@ -63,7 +63,7 @@ impl ContainerRouter {
     /// manager. All responses end with `tasks`.
     pub(crate) fn new(
         machine: &MachineApi,
-        (control, nodes): (&ControlProxy, &ImageTransfer),
+        (control, nodes): (&ControlProxy, &Peers),
         events: &EventSource,
         tasks: &TaskGroup,
     ) -> Self {

@@ -20,7 +20,7 @@ use crate::containers::PermittedContainers;
 use crate::dialer::AgentDialer;
 use crate::dialer::reachable_addr;
 use crate::environment::blocking;
-use crate::image_transfer::Services;
+use crate::peers::Services;
 use crate::running_manager::{Bootstrap, Context, RunningManager};
 use crate::{Error, disk};
 
@@ -75,13 +75,13 @@ impl NodeActor {
             tls: self.tls_info.subscribe(),
             system: System::host(),
         });
-        let transfer = environment.image_transfer.clone();
+        let peers = environment.peers.clone();
         let stop = worker.tasks().stopping();
         let volumes = VolumeMoves::new(
             identity.node_id(),
             (&environment.engine, &environment.volumes),
             self.notices_tx.subscribe(),
-            Arc::new(transfer.clone()),
+            Arc::new(peers.clone()),
         );
         worker.tasks().spawn_endless("volume moves", volumes.clone().run());
         let services = Services {
@@ -94,7 +94,7 @@ impl NodeActor {
                 stop: stop.clone(),
             },
         };
-        let serving = Box::pin(transfer.run(self.tls.clone(), services, stop));
+        let serving = Box::pin(peers.run(self.tls.clone(), services, stop));
         worker.tasks().spawn("image transfers", async move {
             serving.await;
             Ok(())
@@ -261,7 +261,7 @@ impl NodeActor {
                     Some(image.to_string())
                 })
             },
-            nodes: Arc::new(self.environment.image_transfer.clone()),
+            nodes: Arc::new(self.environment.peers.clone()),
             containers: self.environment.containers.clone(),
             events: self.environment.events.clone(),
             answers: Arc::new(move |node| networks.answers(node)),

@@ -123,7 +123,7 @@ impl Create {
         let mut spec = self.into_spec(|name| std::env::var(name).ok())?;
         let connection = host.connect().await?;
         Changes::find(&connection, &secrets, &configs).await?.apply(&mut spec);
-        super::release::check_managers(&connection, std::slice::from_ref(&spec)).await?;
+        super::settings::check_managers(&connection, std::slice::from_ref(&spec)).await?;
         let request = CreateServiceRequest {
             spec: Some((&spec).into()),
             image: Some(image.options(&connection, &spec).await?),
@@ -160,7 +160,7 @@ impl Create {
             },
             ..ServiceSpec::default()
         };
-        super::release::change_routes(&mut spec, &[], &self.route)?;
+        super::settings::change_routes(&mut spec, &[], &self.route)?;
         spec.endpoint.ports = self.publish.into_iter().flatten().collect();
         let task = Arc::make_mut(&mut spec.task);
         task.placement.constraints = self.constraint;

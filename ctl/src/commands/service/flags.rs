@@ -11,7 +11,7 @@ use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{LogDriver, ServiceSpec, TaskSpec};
 
-use super::release::ReleaseFlags;
+use super::settings::SettingFlags;
 use super::resources::ResourceFlags;
 use super::schedule::ScheduleFlags;
 use crate::error::Error;
@@ -69,7 +69,7 @@ pub(crate) struct SpecFlags {
     #[command(flatten)]
     schedule: ScheduleFlags,
     #[command(flatten)]
-    release: ReleaseFlags,
+    settings: SettingFlags,
     #[command(flatten)]
     restart: RestartFlags,
     #[command(flatten)]
@@ -230,7 +230,7 @@ impl SpecFlags {
     pub(crate) fn apply(self, spec: &mut ServiceSpec) -> Result<(), Error> {
         apply_counts(&mut spec.mode, self.replicas, self.max_concurrent)?;
         self.schedule.apply(spec)?;
-        self.release.apply(spec);
+        self.settings.apply(spec);
         let mode = self.endpoint_mode.map(|mode| match mode {
             ModeFlag::Vip => EndpointMode::Vip,
             ModeFlag::Dnsrr => EndpointMode::Dnsrr,

@@ -62,14 +62,14 @@ async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Serv
     let service = read(connection, key).await?;
     // A write without changes would try a paused update again.
     if service.is_paused() && service.spec.mode.replicas() == Some(replicas) {
-        super::release::check_scalable(&service.spec)?;
+        super::settings::check_scalable(&service.spec)?;
         return Ok(service);
     }
     write(connection, key, &SpecUpdate::Change(&change), ImageFlags::default()).await
 }
 
 pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
-    super::release::check_scalable(spec)?;
+    super::settings::check_scalable(spec)?;
     match &mut spec.mode {
         ServiceMode::Replicated { replicas } => {
             *replicas = count;

@@ -216,7 +216,7 @@ impl Update {
     fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Error> {
         // Removes before it adds, so that -rm and -add of the same object replace it.
         change_labels(&mut spec.labels, &self.label_rm, &self.label_add);
-        super::release::change_routes(spec, &self.route_rm, &self.route_add)?;
+        super::settings::change_routes(spec, &self.route_rm, &self.route_add)?;
         let (removed, new) = (self.publish_rm.iter(), self.publish_add.iter());
         change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
         let task = Arc::make_mut(&mut spec.task);
@@ -224,7 +224,7 @@ impl Update {
         let mode = spec.mode;
         self.spec.clone().apply(spec)?;
         if spec.mode != mode {
-            super::release::check_scalable(spec)?;
+            super::settings::check_scalable(spec)?;
         }
         Ok(())
     }

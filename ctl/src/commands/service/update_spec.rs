@@ -4,7 +4,7 @@ use proto::control::plan_service_request::Change;
 use proto::control::{ChangePlan, GetServiceRequest, PlanServiceRequest, UpdateServiceRequest};
 use types::{Service, ServiceSpec};
 
-use super::{local_ports, release};
+use super::{local_ports, settings};
 use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Connection;
 use crate::error::{Error, STALE_RETRIES_MAX};
@@ -88,7 +88,7 @@ async fn request(
     let (rollback, rollback_to) = match what {
         SpecUpdate::Change(change) => {
             change(&mut spec)?;
-            release::check_managers(connection, std::slice::from_ref(&spec)).await?;
+            settings::check_managers(connection, std::slice::from_ref(&spec)).await?;
             (false, None)
         }
         SpecUpdate::Previous => (true, None),

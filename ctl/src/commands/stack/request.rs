@@ -14,7 +14,7 @@ use types::{ChangePlan, ServiceSpec, StackSpec};
 use super::files::FileFlags;
 use crate::commands::registry::{credentials, json, required_credentials};
 use crate::commands::secret::{seal_key, seal_with};
-use crate::commands::service::release::check_managers;
+use crate::commands::service::settings::check_managers;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 

@@ -8,7 +8,7 @@ use types::feature_level::required_level;
 use types::service::labels::AUTOSCALE;
 use types::{Service, ServiceId, ServiceSpec, TaskState, Timestamp, Version};
 
-use super::{ServiceChanged, dependencies, release};
+use super::{ServiceChanged, dependencies, settings};
 use crate::{ControlApi, Error, ImageOptions, history, key, validate};
 
 /// An update of a service.
@@ -150,7 +150,7 @@ impl ControlApi {
         super::resolve(state, &mut spec)?;
         let mut changed =
             with_running_version(state, stored, &spec, self.system.now()).with_spec(spec);
-        release::check(state, Some(stored), &changed)?;
+        settings::check(state, Some(stored), &changed)?;
         state.check_route_conflicts(changed.id, &changed.spec).map_err(Error::from_check)?;
         // A change of a secret does not repeat a job, but one by a user does.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());

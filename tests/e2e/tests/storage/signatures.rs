@@ -13,7 +13,7 @@ use harness::registry::{Auth, LabRegistry, Settings};
 use harness::{Lab, run, wait_for};
 
 /// Two pairs of keys, `cosign` and `openssl`, with the password `secret`.
-pub(super) const KEYS: &str = "../../base/signature/src/tests";
+pub(super) const KEYS: &str = "../../base/image/signature/src/tests";
 
 /// A command that finds the keys, their password and the credentials of the user.
 fn command(lab: &Lab, node: usize, line: &str) -> Command {

@@ -6,7 +6,7 @@ use test_registry::{Registry, Settings, TestImage};
 use super::*;
 
 fn key() -> PrivateKey {
-    let file = include_str!("../../../../../base/signature/src/tests/openssl.key");
+    let file = include_str!("../../../../../base/image/signature/src/tests/openssl.key");
     file.parse::<KeyFile>().unwrap().open("secret").unwrap()
 }
 

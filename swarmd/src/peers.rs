@@ -48,14 +48,14 @@ pub(crate) struct Services {
     pub(crate) containers: PermittedContainers,
 }
 
-/// Transfers images between this node and others. Clones share all state.
+/// The connections of this node to others. Clones share all state.
 #[derive(Clone, Default)]
-pub(crate) struct ImageTransfer {
+pub(crate) struct Peers {
     /// Identity of this node while it is in a swarm.
     tls: Arc<ArcSwapOption<Tls>>,
 }
 
-impl ImageTransfer {
+impl Peers {
     /// Sets the identity of this node, and serves other nodes until `stop`.
     pub(crate) async fn run(self, tls: Tls, services: Services, stop: CancellationToken) {
         self.tls.store(Some(Arc::new(tls.clone())));
@@ -102,7 +102,7 @@ impl ImageTransfer {
 }
 
 #[boxed::future]
-impl worker::PeerDialer for ImageTransfer {
+impl worker::PeerDialer for Peers {
     async fn dial(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
         let options = DialOptions { is_bulk: true, ..DialOptions::default() };
         self.dial_with(node, addr, options).await
@@ -110,7 +110,7 @@ impl worker::PeerDialer for ImageTransfer {
 }
 
 #[boxed::future]
-impl manager::NodeDialer for ImageTransfer {
+impl manager::NodeDialer for Peers {
     async fn dial_node(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
         self.dial_with(node, addr, DialOptions::default()).await
     }

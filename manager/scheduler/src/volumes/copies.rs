@@ -17,16 +17,16 @@ const RECOVERY_EFFECT_MAX: Duration = Duration::from_secs(600);
 const NAMES_MAX: usize = 5;
 
 /// The copies of a volume that no other slot of a service uses.
-pub(crate) struct Copies<'a> {
-    pub(crate) state: &'a State,
-    pub(crate) name: &'a str,
-    pub(crate) nodes: &'a BTreeSet<NodeId>,
+pub(super) struct Copies<'a> {
+    pub(super) state: &'a State,
+    pub(super) name: &'a str,
+    pub(super) nodes: &'a BTreeSet<NodeId>,
 }
 
 impl Copies<'_> {
     /// The node on which the volume was imported last, if a task already waited for it then. An earlier import, such
     /// as a test of a backup, has old data.
-    pub(crate) fn latest_import(&self, waits_since: Timestamp) -> Option<NodeId> {
+    pub(super) fn latest_import(&self, waits_since: Timestamp) -> Option<NodeId> {
         // After a recovery, the user may be faster than the detection of the lost nodes.
         let recovered_at = Some(self.recovered_at())
             .filter(|at| at.is_set() && waits_since.since(*at) < RECOVERY_EFFECT_MAX);
@@ -37,7 +37,7 @@ impl Copies<'_> {
     }
 
     /// Whether a task from a restored backup had the volume on a node that now reports that it has none.
-    pub(crate) fn has_left(&self, earlier: &Task, node: &Node) -> bool {
+    pub(super) fn has_left(&self, earlier: &Task, node: &Node) -> bool {
         let Some(description) = &node.description else {
             return false;
         };
@@ -58,7 +58,7 @@ impl Copies<'_> {
     ///
     /// # Errors
     /// The reason to wait, unless there is a new import, or a single copy that is no import.
-    pub(crate) fn find_moved(&self, left: &Node, waits_since: Timestamp) -> Result<NodeId, String> {
+    pub(super) fn find_moved(&self, left: &Node, waits_since: Timestamp) -> Result<NodeId, String> {
         if let Some(node) = self.latest_import(waits_since) {
             return Ok(node);
         }
@@ -89,7 +89,7 @@ impl Copies<'_> {
     ///
     /// # Errors
     /// The reason to wait, if an import has left more copies than there are tasks for them.
-    pub(crate) fn for_first_task(&self, task: &Task) -> Result<BTreeSet<NodeId>, String> {
+    pub(super) fn for_first_task(&self, task: &Task) -> Result<BTreeSet<NodeId>, String> {
         let constraints = &task.spec.placement.constraints;
         let mut copies: Vec<_> = self.described().collect();
         copies.retain(|(node, _)| all_match(constraints, node));

@@ -15,7 +15,7 @@ use crate::flags::node::nodes;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Releases and scaling")]
-pub(crate) struct ReleaseFlags {
+pub(crate) struct SettingFlags {
     /// Try updates beside the old tasks (canary) with these shares of the connections, such as 5%:10m,50%; a step
     /// without a duration waits for `service promote`; shadow-20% copies requests of routes; empty removes the steps
     #[arg(long, value_name = "STEPS", value_parser = label(UPDATE_STEPS))]
@@ -42,7 +42,7 @@ fn label(key: &'static str) -> impl Fn(&str) -> Result<String, String> + Clone {
     move |value| labels::check(key, value).map(|()| value.trim().to_owned())
 }
 
-impl ReleaseFlags {
+impl SettingFlags {
     pub(crate) fn apply(self, spec: &mut ServiceSpec) {
         for (key, value) in [
             (UPDATE_STEPS, self.update_steps),

@@ -265,7 +265,7 @@ impl Cli {
     /// The target of the command. Flags take precedence over environment variables, which take
     /// precedence over the current context.
     fn target(&self) -> Result<Target, Error> {
-        let set = |name| std::env::var(name).ok().filter(|it: &String| !it.is_empty());
+        let set = |name| std::env::var(name).ok().filter(|value: &String| !value.is_empty());
         if let Some(host) = &self.host {
             return Ok(Target::Host(host.clone()));
         }

@@ -45,7 +45,8 @@ async fn announce(context: &LoopContext) {
         context.monitor.record_run(leader.system.now(), state.version(), due.len());
         let request = request(&state);
         let calls = due.into_iter().map(|(node, addr)| {
-            let (dialer, request) = (leader.nodes.clone(), request.clone());
+            let dialer = leader.nodes.clone();
+            let request = request.clone();
             async move {
                 let call = async {
                     let channel = dialer.dial_node(node, addr).await?;

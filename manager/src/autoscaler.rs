@@ -42,7 +42,8 @@ impl Planner for WithReports {
             self.autoscaler.record_requests(context.state, node, &report, context.now);
             self.error_rates.record(&report);
         }
-        let (mut plan, verdicts) = (self.autoscaler.plan(context), self.error_rates.plan(context));
+        let mut plan = self.autoscaler.plan(context);
+        let verdicts = self.error_rates.plan(context);
         plan.transactions.extend(verdicts.transactions);
         plan.wake_at = plan.wake_at.into_iter().chain(verdicts.wake_at).min();
         plan

@@ -41,7 +41,8 @@ impl Bootstrap {
         let Self::Restore(restored) = self else {
             return Ok((self, None));
         };
-        let (options, addr) = (parts.raft.clone(), &parts.advertise_addr);
+        let options = parts.raft.clone();
+        let addr = &parts.advertise_addr;
         let snapshot = restored.write(options, addr).await?;
         Ok((Self::Join(vec![]), Some(snapshot)))
     }

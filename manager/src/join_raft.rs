@@ -54,15 +54,15 @@ impl Joining {
     }
 
     fn is_voter(&self, status: &Status) -> bool {
-        own(status).is_some_and(|it| it.voter && it.addr == self.addr)
+        own(status).is_some_and(|member| member.voter && member.addr == self.addr)
     }
 
     /// Requests membership from any manager.
     async fn request(&self) -> Result<(), String> {
         let status = self.raft.current_status();
-        let others = status.members.iter().filter(|it| it.id != status.member_id);
-        let mut managers: Vec<String> = others.map(|it| it.addr.clone()).collect();
-        managers.extend(self.remotes.iter().filter(|it| **it != self.addr).cloned());
+        let others = status.members.iter().filter(|member| member.id != status.member_id);
+        let mut managers: Vec<String> = others.map(|member| member.addr.clone()).collect();
+        managers.extend(self.remotes.iter().filter(|remote| **remote != self.addr).cloned());
         let mut problem = "no manager is known".to_owned();
         for manager in managers {
             match self.raft.join(&manager, &self.addr).await {
@@ -70,7 +70,7 @@ impl Joining {
                 Err(error) => problem = format!("{manager}: {}", chain(&error)),
             }
         }
-        if own(&status).is_some_and(|it| it.voter) {
+        if own(&status).is_some_and(|member| member.voter) {
             // The only manager changes its own address.
             let changed = self.raft.add_member(status.member_id, &self.addr).await;
             return changed.map_err(|error| format!("{problem}; {}", chain(&error)));
@@ -80,5 +80,5 @@ impl Joining {
 }
 
 fn own(status: &Status) -> Option<&Member> {
-    status.members.iter().find(|it| it.id == status.member_id)
+    status.members.iter().find(|member| member.id == status.member_id)
 }

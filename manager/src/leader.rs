@@ -71,16 +71,17 @@ async fn lead(leader: &Leader, shutdown: &CancellationToken) {
     let proposer: Arc<dyn Propose> =
         Arc::new(RaftProposer::leading(leader.raft.clone(), leader.system.clone()));
     let mut loops = JoinSet::new();
-    for (it, monitor) in LOOPS.iter().zip(&*leader.monitors) {
+    for (row, monitor) in LOOPS.iter().zip(&*leader.monitors) {
         let context = LoopContext {
             leader: leader.clone(),
             proposer: proposer.clone(),
             monitor: monitor.clone(),
             shutdown: shutdown.clone(),
         };
-        let (system, monitor) = (leader.system.clone(), monitor.clone());
-        let run = move || it.run(context.clone());
-        loops.spawn(keep_running(it, run, system, monitor, shutdown.clone()));
+        let system = leader.system.clone();
+        let monitor = monitor.clone();
+        let run = move || row.run(context.clone());
+        loops.spawn(keep_running(row, run, system, monitor, shutdown.clone()));
     }
     tracing::info!(loops = loops.len(), "became leader");
     while loops.join_next().await.is_some() {
@@ -95,7 +96,7 @@ async fn lead(leader: &Leader, shutdown: &CancellationToken) {
 
 /// Runs a loop until the token is canceled, or until it fails and must not start again.
 async fn keep_running<F: Future<Output = ()>>(
-    it: &Loop,
+    row: &Loop,
     run: impl Fn() -> F,
     system: System,
     monitor: LoopMonitor,
@@ -112,8 +113,8 @@ async fn keep_running<F: Future<Output = ()>>(
             Err(_) => "panicked",
         };
         monitor.record_failure(system.now(), problem);
-        tracing::error!(name = it.name, reason = problem, on_panic = ?it.on_panic, "leader loop failed");
-        if it.on_panic == OnPanic::StepDown {
+        tracing::error!(name = row.name, reason = problem, on_panic = ?row.on_panic, "leader loop failed");
+        if row.on_panic == OnPanic::StepDown {
             return;
         }
         if started_at.elapsed() > RESTART_PAUSE_MAX {
@@ -139,15 +140,15 @@ mod tests {
     /// Runs a loop that always panics for ten minutes. Returns how often it started, the number of
     /// counted failures, and its last error.
     async fn panicking(on_panic: OnPanic) -> (u32, u64, String) {
-        let it = LOOPS.iter().find(|it| it.on_panic == on_panic).unwrap();
-        let (system, monitor) =
-            (System::new(|| Timestamp::from_secs(1), OsRandom), LoopMonitor::default());
+        let row = LOOPS.iter().find(|row| row.on_panic == on_panic).unwrap();
+        let system = System::new(|| Timestamp::from_secs(1), OsRandom);
+        let monitor = LoopMonitor::default();
         let starts = AtomicU32::new(0);
         let run = || async {
             starts.fetch_add(1, Ordering::Relaxed);
             panic!("on purpose");
         };
-        let running = keep_running(it, run, system, monitor.clone(), CancellationToken::new());
+        let running = keep_running(row, run, system, monitor.clone(), CancellationToken::new());
         drop(tokio::time::timeout(Duration::from_secs(600), running).await);
         let progress = monitor.progress();
         let (_, error) = progress.last_error.unwrap();

@@ -47,8 +47,11 @@ impl LeaderClient {
             status.leader_addr().filter(|_| !status.is_leader).map(str::to_owned)
         };
         let missing = || Status::unavailable("the swarm has no leader at the moment, try again");
-        let channel = self.dialer.dial(&leader.ok_or_else(missing)?).await;
-        let channel = channel.map_err(|error| Status::unavailable(chain(&*error)))?;
+        let channel = self
+            .dialer
+            .dial(&leader.ok_or_else(missing)?)
+            .await
+            .map_err(|error| Status::unavailable(chain(&*error)))?;
         send(channel).await.map(Response::into_inner)
     }
 
@@ -94,11 +97,13 @@ impl LeaderRequests for LeaderClient {
             return Ok(checks);
         }
         let request = VerifyNetworksRequest { with_hosts, ..VerifyNetworksRequest::default() };
-        let forwarded = self.forward(|leader| async move {
-            let mut leader = ControlClient::new(leader);
-            leader.verify_networks(request).await
-        });
-        let forwarded = forwarded.await.map_err(|status| Error::Checks(message(status)));
+        let forwarded = self
+            .forward(|leader| async move {
+                let mut leader = ControlClient::new(leader);
+                leader.verify_networks(request).await
+            })
+            .await
+            .map_err(|status| Error::Checks(message(status)));
         let nodes = forwarded?.nodes.into_iter();
         nodes
             .map(|node| NodeCheck::try_from(node).map_err(|e| Error::Checks(e.to_string())))

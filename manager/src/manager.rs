@@ -62,7 +62,9 @@ impl Manager {
     #[boxed::future]
     pub async fn start(parts: Parts, bootstrap: Bootstrap) -> Result<Self, Error> {
         let (bootstrap, snapshot) = bootstrap.prepare(&parts).await?;
-        let (store, tasks, system) = (Store::new(), TaskGroup::default(), parts.system);
+        let store = Store::new();
+        let tasks = TaskGroup::default();
+        let system = parts.system;
         let events = open_events(parts.events, &tasks).await;
         let machine = StoreStateMachine::with_snapshot(store.clone(), snapshot, events.clone());
         let raft = Raft::start(parts.raft, Arc::new(machine), parts.dialer.clone());
@@ -266,7 +268,7 @@ impl Manager {
     pub async fn ended(&self) -> MemberState {
         let mut status = self.raft.status();
         tokio::select! {
-            ended = status.wait_for(|it| it.condition != MemberState::Running) => {
+            ended = status.wait_for(|status| status.condition != MemberState::Running) => {
                 ended.map_or(MemberState::Stopped, |status| status.condition.clone())
             }
             reason = self.tasks.failed() => MemberState::Failed { reason },
@@ -285,7 +287,7 @@ impl Manager {
 
     async fn stop_member(&self) {
         let status = self.raft.current_status();
-        let voters = status.members.iter().filter(|it| it.voter).count();
+        let voters = status.members.iter().filter(|member| member.voter).count();
         // Without another manager there is no one to take over.
         if status.is_leader
             && voters > 1

@@ -39,7 +39,8 @@ async fn reconcile(context: &LoopContext) {
     let mut undeclared = Undeclared::default();
     loop {
         tokio::time::sleep(PLAN_PAUSE).await;
-        let (group, state) = (raft.current_status(), store.state());
+        let group = raft.current_status();
+        let state = store.state();
         let steps = plan(
             &group,
             |id| raft.is_removed(id),
@@ -87,8 +88,9 @@ async fn alarm(at: Option<Instant>) {
 /// Waits until members are added, removed, reachable or unreachable.
 async fn group_changed(raft: &Raft, planned: &raft::Status) {
     let mut status = raft.status();
-    let changed = status
-        .wait_for(|it| it.members != planned.members || it.is_changing != planned.is_changing);
+    let changed = status.wait_for(|status| {
+        status.members != planned.members || status.is_changing != planned.is_changing
+    });
     if changed.await.is_err() {
         // The member has stopped, which ends the leadership.
         std::future::pending::<()>().await;

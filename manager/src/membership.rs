@@ -26,13 +26,10 @@ impl LocalMembership {
 }
 
 fn addrs(status: &Status, own: &str) -> Vec<String> {
-    let is_own = |it: &Member| it.id == status.member_id;
-    let mut members: Vec<&Member> = status.members.iter().filter(|it| it.voter).collect();
-    members.sort_by_key(|it| (Some(it.id) != status.leader, is_own(it)));
-    let addr = |it: &Member| match is_own(it) {
-        true => own.to_owned(),
-        false => it.addr.clone(),
-    };
+    let is_own = |member: &Member| member.id == status.member_id;
+    let mut members: Vec<&Member> = status.members.iter().filter(|member| member.voter).collect();
+    members.sort_by_key(|member| (Some(member.id) != status.leader, is_own(member)));
+    let addr = |member: &Member| if is_own(member) { own.to_owned() } else { member.addr.clone() };
     members.into_iter().map(addr).collect()
 }
 
@@ -53,14 +50,14 @@ impl MembershipStatus for LocalMembership {
     fn reachable(&self, raft_id: u64) -> bool {
         let status = self.raft.status();
         let status = status.borrow();
-        status.members.iter().any(|it| it.id == raft_id && it.reachable)
+        status.members.iter().any(|member| member.id == raft_id && member.reachable)
     }
 
     fn managers(&self) -> Vec<RaftMember> {
         let status = self.raft.status();
         let status = status.borrow();
-        let voters = status.members.iter().filter(|it| it.voter);
-        voters.map(|it| RaftMember { raft_id: it.id, addr: it.addr.clone() }).collect()
+        let voters = status.members.iter().filter(|member| member.voter);
+        voters.map(|voter| RaftMember { raft_id: voter.id, addr: voter.addr.clone() }).collect()
     }
 
     async fn remove_member(&self, raft_id: u64) -> Result<(), String> {

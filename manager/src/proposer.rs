@@ -59,7 +59,8 @@ impl Propose for RaftProposer {
         let transaction = Transaction { now: self.system.now(), actions };
         let data = codec::encode_entry(&transaction, &record);
         if data.len() > TRANSACTION_BYTES_MAX {
-            let (bytes, max) = (data.len(), TRANSACTION_BYTES_MAX);
+            let bytes = data.len();
+            let max = TRANSACTION_BYTES_MAX;
             return Err(ProposeError::TooLarge { bytes, max });
         }
         let proposed = match self.scope {
@@ -78,8 +79,9 @@ impl Propose for RaftProposer {
 
     async fn read_barrier(&self) -> Result<(), ProposeError> {
         let timeout = READ_TIMEOUT * self.raft.status().borrow().timeout_factor;
-        let confirmed = tokio::time::timeout(timeout, self.raft.read_barrier()).await;
-        let confirmed = confirmed.map_err(|_| ProposeError::NoLeader)?;
+        let confirmed = tokio::time::timeout(timeout, self.raft.read_barrier())
+            .await
+            .map_err(|_| ProposeError::NoLeader)?;
         confirmed.map_err(|error| match refused(error) {
             // A read that was not confirmed has no effect that could appear later.
             ProposeError::Timeout => ProposeError::NoLeader,

@@ -73,8 +73,8 @@ impl RestoredState {
         };
         let subject = Subject { cluster_id: cluster.id, role: NodeRole::Manager, node_id: node.id };
         let now = system.now();
-        let chain = signer::issue_restored(cluster, &subject, &csr_pem, cert_expiry_min, now);
-        let chain = chain.map_err(|error| RestoreError::Certificate(error.to_string()))?;
+        let chain = signer::issue_restored(cluster, &subject, &csr_pem, cert_expiry_min, now)
+            .map_err(|error| RestoreError::Certificate(error.to_string()))?;
         let roots = RootBundle::from_pem(cluster.root_ca.bundle_pem())?;
         let node = Node {
             status: NodeStatus::default(),
@@ -84,17 +84,14 @@ impl RestoredState {
             },
             ..node
         };
-        let members = state.nodes().filter_map(|it| it.manager_status.as_ref());
+        let members = state.nodes().filter_map(|node| node.manager_status.as_ref());
         let this = Self {
             identity: Identity::new(key, &chain, roots)?,
             cluster_id: cluster.id,
             index: state.version().index + ENTRIES_SKIPPED,
             removed: members.map(|member| member.raft_id).collect(),
             node_id: node.id,
-            node: match is_known {
-                true => Action::Update(node.into()),
-                false => Action::Create(node.into()),
-            },
+            node: if is_known { Action::Update(node.into()) } else { Action::Create(node.into()) },
             state: state.clone(),
             encoded,
             system,
@@ -141,7 +138,7 @@ impl RestoredState {
 fn previous<'a>(state: &'a State, hostname: &str, volumes: &[NodeVolume]) -> Option<&'a Node> {
     let nodes = state.nodes().map(|node| &**node);
     let mut managers =
-        nodes.filter(|it| it.spec.role == NodeRole::Manager && it.hostname() == hostname);
+        nodes.filter(|node| node.spec.role == NodeRole::Manager && node.hostname() == hostname);
     let found = managers.next()?;
     let is_here = |name: &String| volumes.iter().any(|volume| volume.name == *name);
     let has_data = scheduler::needed_volumes(state, found).iter().all(is_here);
@@ -188,7 +185,8 @@ mod tests {
 
     #[test]
     fn backup_of_a_newer_version_is_not_restored() {
-        let (system, validity) = (System::host(), identity::NODE_VALIDITY_MIN);
+        let system = System::host();
+        let validity = identity::NODE_VALIDITY_MIN;
         for (level, expected) in
             [(FEATURE_LEVEL, None), (FEATURE_LEVEL + 1, Some("install a newer version"))]
         {

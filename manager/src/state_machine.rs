@@ -86,16 +86,15 @@ impl StateMachine for StoreStateMachine {
     fn timeout_factor(&self) -> Option<u32> {
         let state = self.store.state();
         // A new manager reports its version only after it has joined, which can need longer timeouts.
-        let mut versions = state.managers().filter_map(|it| it.description.as_ref());
-        let follows = versions.all(|it| it.feature_level >= TIMEOUT_LEVEL);
+        let mut versions = state.managers().filter_map(|manager| manager.description.as_ref());
+        let follows = versions.all(|description| description.feature_level >= TIMEOUT_LEVEL);
         let cluster = state.cluster().filter(|_| follows);
         cluster.map(|cluster| cluster.timeout_factor.max(1))
     }
 
     fn restore(&self, index: u64, data: &[u8]) -> Result<(), BoxError> {
-        let decoded = self.decoded.lock();
-        let decoded = decoded.unwrap_or_else(PoisonError::into_inner).take();
-        let state = match decoded.filter(|it| it.index == index) {
+        let decoded = self.decoded.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let state = match decoded.filter(|decoded| decoded.index == index) {
             Some(decoded) => decoded.state,
             None => codec::decode_snapshot(data)?,
         };

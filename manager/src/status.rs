@@ -79,18 +79,18 @@ impl ManagerMonitor {
     /// Activities of the loops without which services would not run, by name.
     pub fn activities(&self) -> impl Iterator<Item = (&'static str, Activity)> {
         let loops = LOOPS.iter().zip(&*self.loops);
-        let needed = loops.filter(|(it, _)| it.on_panic == OnPanic::StepDown);
-        needed.map(|(it, monitor)| (it.name, monitor.activity().clone()))
+        let needed = loops.filter(|(row, _)| row.on_panic == OnPanic::StepDown);
+        needed.map(|(row, monitor)| (row.name, monitor.activity().clone()))
     }
 
     /// Combines the progress of all loops.
     fn loops(&self) -> Vec<LoopStatus> {
         let last_change = self.store.last_change();
-        let status = |(it, monitor): (&Loop, &LoopMonitor)| {
+        let status = |(row, monitor): (&Loop, &LoopMonitor)| {
             let progress = monitor.progress();
             LoopStatus {
-                name: it.name,
-                purpose: it.purpose,
+                name: row.name,
+                purpose: row.purpose,
                 last_run: progress.last_run,
                 last_error: progress.last_error,
                 errors: progress.errors,

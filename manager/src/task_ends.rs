@@ -26,7 +26,7 @@ impl TaskEnds {
             match watch.next().await {
                 Event::Commit(commit) => {
                     let mut ended = self.lock();
-                    commit.changes.iter().for_each(|it| record(&mut ended, it));
+                    commit.changes.iter().for_each(|change| record(&mut ended, change));
                 }
                 Event::Resync => {
                     let state = store.state();
@@ -45,7 +45,8 @@ fn record(ended: &mut EndedTasks, change: &Change) {
     match (&change.old, &change.new) {
         (Some(Object::Service(service)), None) => ended.retain(|(id, _), _| *id != service.id),
         (Some(Object::Task(old)), Some(Object::Task(new))) => {
-            let (before, after) = (old.status.state, new.status.state);
+            let before = old.status.state;
+            let after = new.status.state;
             if old.is_runnable() && !before.is_terminal() && after.is_terminal() {
                 *ended.entry((new.service_id, after)).or_default() += 1;
             }

@@ -55,8 +55,7 @@ pub const EXEC_INPUT_BYTES_MAX: usize = 1 << 20;
 #[must_use]
 pub fn log_line_cost(text: &[u8], details: &types::Labels) -> usize {
     const BASE: usize = 64;
-    let details = details.iter();
-    let details = details.map(|(name, value)| name.len() + value.len());
+    let details = details.iter().map(|(name, value)| name.len() + value.len());
     BASE + text.len() + details.sum::<usize>()
 }
 

@@ -148,8 +148,7 @@ pub fn data_path(text: &str, machine: &[InterfaceAddress]) -> Result<Vec<IpAddr>
     let refused =
         |problem| Error::DataPath { value: text.to_owned(), problem, machine: suggested(machine) };
     if machine.iter().any(|entry| entry.interface == text) {
-        let own = machine.iter().filter(|entry| entry.interface == text);
-        let own: Vec<_> = own.cloned().collect();
+        let own: Vec<_> = machine.iter().filter(|entry| entry.interface == text).cloned().collect();
         let found = one_of_each(usable(&own));
         if found.is_empty() {
             return Err(refused("the interface has no address that other nodes can reach"));
@@ -186,7 +185,7 @@ pub fn data_path_of(advertised: IpAddr, machine: &[InterfaceAddress]) -> Vec<IpA
     let interface = machine.iter().find(|entry| entry.address == advertised);
     let same: Vec<_> = machine
         .iter()
-        .filter(|entry| interface.is_some_and(|it| it.interface == entry.interface))
+        .filter(|entry| interface.is_some_and(|interface| interface.interface == entry.interface))
         .cloned()
         .collect();
     one_of_each(std::iter::once(advertised).chain(usable(&same)))
@@ -194,8 +193,7 @@ pub fn data_path_of(advertised: IpAddr, machine: &[InterfaceAddress]) -> Vec<IpA
 
 /// Addresses to choose from: other machines cannot reach those of container bridges.
 fn suggested(machine: &[InterfaceAddress]) -> Vec<IpAddr> {
-    let others = machine.iter();
-    let others = others.filter(|entry| !is_container_bridge(&entry.interface));
+    let others = machine.iter().filter(|entry| !is_container_bridge(&entry.interface));
     usable(&others.cloned().collect::<Vec<_>>()).collect()
 }
 

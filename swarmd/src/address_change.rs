@@ -17,8 +17,8 @@ pub(crate) fn follow(settings: &Settings, machine: &[InterfaceAddress]) -> Optio
     let mut changed = settings.clone();
     let successor = |old: IpAddr, interface: &str| {
         let has_old = machine.iter().any(|entry| entry.address == old);
-        let entries = machine.iter().filter(|entry| entry.interface == interface);
-        let entries: Vec<_> = entries.cloned().collect();
+        let entries: Vec<_> =
+            machine.iter().filter(|entry| entry.interface == interface).cloned().collect();
         let mut usable = address::usable(&entries);
         let new = usable.find(|new| new.is_ipv4() == old.is_ipv4());
         new.filter(|_| !has_old && !interface.is_empty())

@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn pools_with_addresses_of_the_machine_are_rejected() {
-        let used: [IpNet; 2] = ["10.0.0.0/24", "fd00::/64"].map(|it| it.parse().unwrap());
+        let used: [IpNet; 2] = ["10.0.0.0/24", "fd00::/64"].map(|text| text.parse().unwrap());
         for (base, size, expected) in [
             ("10.1.0.0/16", 24, None),
             ("10.0.0.0/8", 24, Some("overlaps with 10.0.0.0/24, which node n1 uses")),

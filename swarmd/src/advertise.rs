@@ -45,19 +45,20 @@ impl Addresses {
             Ok(address) => Ok(address),
             Err(_) => default,
         };
-        let listen = match is_given(&self.listen) {
-            true => address::listen(&self.listen, &machine)?,
-            false => current(&old.listen_addr, address::listen("", &machine))?,
+        let listen = if is_given(&self.listen) {
+            address::listen(&self.listen, &machine)?
+        } else {
+            current(&old.listen_addr, address::listen("", &machine))?
         };
-        let data_path = match is_given(&self.data_path) {
-            true => address::data_path(&self.data_path, &machine)?,
-            false => old.data_path,
+        let data_path = if is_given(&self.data_path) {
+            address::data_path(&self.data_path, &machine)?
+        } else {
+            old.data_path
         };
-        let advertise = match is_given(&self.advertise) {
-            true => address::advertise(&self.advertise, listen, &data_path, &machine)?,
-            false => {
-                current(&old.advertise_addr, address::advertise("", listen, &data_path, &machine))?
-            }
+        let advertise = if is_given(&self.advertise) {
+            address::advertise(&self.advertise, listen, &data_path, &machine)?
+        } else {
+            current(&old.advertise_addr, address::advertise("", listen, &data_path, &machine))?
         };
         Ok(Settings {
             managers: vec![advertise.to_string()],

@@ -83,9 +83,9 @@ impl Audit {
         let Some(others) = self.recent().add(Instant::now()) else {
             return;
         };
-        let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "");
-        let event = event.with("name", shortened(object.to_owned()));
-        let event = event.with("error", shortened(reason.to_owned()));
+        let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "")
+            .with("name", shortened(object.to_owned()))
+            .with("error", shortened(reason.to_owned()));
         let others = if others > 0 { others.to_string() } else { String::new() };
         self.journal.report(event.by(author).with("others", others));
     }
@@ -111,8 +111,8 @@ impl Audit {
             if is_user {
                 // RPCs are paths, and calls of Docker's API start with their method.
                 let rpc = refused.operation.strip_prefix('/');
-                let request = rpc.and_then(|path| path.rsplit('/').next());
-                let request = request.unwrap_or(refused.operation);
+                let request =
+                    rpc.and_then(|path| path.rsplit('/').next()).unwrap_or(refused.operation);
                 let author = audit.author(refused.origin, request);
                 let header = |key| refused.headers.get(key)?.to_str().ok();
                 let object = header(CONTAINER_KEY).or_else(|| header(NODE_KEY));
@@ -125,7 +125,8 @@ impl Audit {
 impl Record {
     /// Records the end of the request, if it adds something.
     pub(crate) fn finish(self, error: Option<&str>) {
-        let (journal, cluster) = (&self.audit.journal, self.audit.control.cluster_id());
+        let journal = &self.audit.journal;
+        let cluster = self.audit.control.cluster_id();
         // A swarm does not receive the events before the request that has made this machine a member.
         if cluster.is_some() && cluster != self.cluster {
             journal.report(self.event.clone());
@@ -143,7 +144,8 @@ impl Recent {
         let mut others = 0;
         if now.duration_since(self.since) >= PERIOD {
             others = self.count.saturating_sub(REFUSALS_MAX);
-            (self.since, self.count) = (now, 0);
+            self.since = now;
+            self.count = 0;
         }
         self.count = self.count.saturating_add(1);
         (self.count <= REFUSALS_MAX).then_some(others)

@@ -260,11 +260,14 @@ pub fn rendered() -> String {
     }
     let mut text = String::from("| service | callers | RPCs |\n|---|---|---|\n");
     for (service, callers, rpcs) in rows {
-        let callers = callers.iter().map(|caller| {
-            let name = caller.to_string();
-            name.strip_prefix("a ").unwrap_or(&name).to_owned()
-        });
-        let callers = callers.collect::<Vec<_>>().join(", ");
+        let callers = callers
+            .iter()
+            .map(|caller| {
+                let name = caller.to_string();
+                name.strip_prefix("a ").unwrap_or(&name).to_owned()
+            })
+            .collect::<Vec<_>>()
+            .join(", ");
         let rpcs = rpcs.join(", ");
         writeln!(text, "| `{service}` | {callers} | {rpcs} |").expect("a string takes everything");
     }

@@ -38,7 +38,8 @@ pub(crate) async fn export(
         .filter(|name| digests.insert(name.digest().map(str::to_owned)))
         .collect();
     let deadline = Instant::now() + COPY_TIMEOUT;
-    let (mut included, mut missing) = (vec![], vec![]);
+    let mut included = vec![];
+    let mut missing = vec![];
     for (position, name) in needed.into_iter().enumerate() {
         // The leader orders the copies in the same order.
         let has_room = position < NODE_COPIES_MAX;

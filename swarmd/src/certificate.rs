@@ -143,11 +143,13 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
         .identity()
         .ok_or_else(|| RenewError::NotNow("this node has no certificate to renew".to_owned()))?;
     let mut why = "no manager is known".to_owned();
-    let (mut unknown, mut refused) = (None, None);
+    let mut unknown = None;
+    let mut refused = None;
     for addr in managers {
-        let mut tried = match identity.is_expired(Timestamp::now()) {
-            true => within(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await,
-            false => within(addr, RENEW_TIMEOUT, renew_at(tls, addr)).await,
+        let mut tried = if identity.is_expired(Timestamp::now()) {
+            within(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await
+        } else {
+            within(addr, RENEW_TIMEOUT, renew_at(tls, addr)).await
         };
         if let Err(error) = &tried
             && is_rejected(error)
@@ -250,8 +252,8 @@ async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
 /// certificate.
 pub(crate) async fn reissue_self(identity: &Identity, signer: &Signer) -> Result<Issued, Error> {
     let csr_pem = identity.key().csr_pem()?;
-    let issued = signer.reissue_own(identity.node_id(), &csr_pem).await;
-    let issued = issued.map_err(refused("this manager"))?;
+    let issued =
+        signer.reissue_own(identity.node_id(), &csr_pem).await.map_err(refused("this manager"))?;
     let roots = RootBundle::from_pem(issued.bundle_pem)?;
     Ok(Issued { identity: identity.with_certificate(&issued.chain_pem, roots)?, managers: vec![] })
 }

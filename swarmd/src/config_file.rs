@@ -51,8 +51,8 @@ impl ConfigFile {
         // Options belong to their driver.
         let driver = settings.get("log-driver").and_then(Value::as_str);
         if let Some(given) = given_value(command, given, "--log-driver")
-            && given != driver.filter(|it| !it.is_empty()).unwrap_or("json-file")
-            && file.options.extract_if(.., |it| it.starts_with("--log-opt=")).count() > 0
+            && given != driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file")
+            && file.options.extract_if(.., |option| option.starts_with("--log-opt=")).count() > 0
         {
             file.ignore("log-opts", "--log-driver selects another driver");
         }
@@ -60,7 +60,7 @@ impl ConfigFile {
         if settings.get("debug") == Some(&Value::Bool(true))
             && given_value(command, given, "--log").is_none()
         {
-            file.options.retain(|it| !it.starts_with("--log="));
+            file.options.retain(|option| !option.starts_with("--log="));
             file.options.push("--log=debug".to_owned());
         }
         Ok(file)
@@ -73,7 +73,7 @@ impl ConfigFile {
             let problem = format!("{key:?} in {} has no effect: {reason}", path.display());
             Finding::warning("settings", problem, "correct or remove it, and restart swarmd")
         };
-        let missed = self.ignored.iter().filter(|it| !it.is_harmless);
+        let missed = self.ignored.iter().filter(|setting| !setting.is_harmless);
         missed.map(warning).collect()
     }
 
@@ -105,8 +105,9 @@ impl ConfigFile {
                 return Ok(());
             }
             Meaning::Unknown => {
-                let proposal = daemon_json::similar(key).map(|it| format!(" (did you mean {it}?)"));
-                let proposal = proposal.unwrap_or_default();
+                let proposal = daemon_json::similar(key)
+                    .map(|similar| format!(" (did you mean {similar}?)"))
+                    .unwrap_or_default();
                 self.ignore(key, &format!("swarmd has no such setting{proposal}"));
                 return Ok(());
             }
@@ -230,7 +231,10 @@ fn range_of_user(ranges: &str, owner: &str) -> Option<String> {
 /// The first value of an option on the command line or in the environment.
 fn given_value(command: &Command, given: &ArgMatches, option: &str) -> Option<String> {
     let mut arguments = command.get_arguments();
-    let id = arguments.find(|it| it.get_long() == option.strip_prefix("--"))?.get_id().as_str();
+    let id = arguments
+        .find(|argument| argument.get_long() == option.strip_prefix("--"))?
+        .get_id()
+        .as_str();
     given.value_source(id).filter(|source| *source != ValueSource::DefaultValue)?;
     Some(given.get_raw(id)?.next()?.to_string_lossy().into_owned())
 }

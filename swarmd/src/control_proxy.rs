@@ -106,7 +106,8 @@ impl ControlProxy {
 
     /// Waits for the manager, if it is starting.
     async fn routes(&self) -> Result<Routes, Status> {
-        let (mut current, mut status) = (self.current.subscribe(), self.status.clone());
+        let mut current = self.current.subscribe();
+        let mut status = self.status.clone();
         let start = async {
             tokio::select! {
                 // The senders end with the daemon.

@@ -19,8 +19,8 @@ use crate::control_proxy::ControlProxy;
 use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
-use crate::peers::Peers;
 use crate::membership::{Init, Initialized, Join, Membership};
+use crate::peers::Peers;
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, Options, docker_api, local_socket, monitoring, watchdog};
 
@@ -48,11 +48,14 @@ impl Daemon {
         let wireguard = options.engine.wireguard();
         let peers = Peers::default();
         let dialer = Arc::new(peers.clone());
-        let (dir, events) = (state_dir.images(), journal.clone());
+        let dir = state_dir.images();
+        let events = journal.clone();
         let images = Images::open(&dir, options.registries, dialer, &tasks, events)?;
         let volumes = open_volumes(&state_dir, &journal)?;
-        let (engine, stores) = (options.engine, (&images, &volumes));
-        let (labels, warnings) = (options.engine_labels, options.warnings.clone());
+        let engine = options.engine;
+        let stores = (&images, &volumes);
+        let labels = options.engine_labels;
+        let warnings = options.warnings.clone();
         let engine = engine.open(&state_dir, stores, labels, warnings, &journal, &tasks)?;
         let image_service = images.service_for_nodes();
         let registry = wireguard.is_some().then(|| images.registry().clone());
@@ -185,8 +188,8 @@ async fn listeners(options: &Options) -> Result<(Option<TcpListener>, Option<Lis
 }
 
 fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, Error> {
-    let volumes = VolumeStore::open(&state_dir.volumes(), PluginOptions::default());
-    let volumes = volumes.map_err(worker::Error::from)?;
+    let volumes = VolumeStore::open(&state_dir.volumes(), PluginOptions::default())
+        .map_err(worker::Error::from)?;
     Ok(volumes.with_events(journal.clone()))
 }
 

@@ -20,7 +20,7 @@ pub(crate) fn collect(networks: &NetworkStatistics, manager: Option<&ManagerStat
     });
     if let Some(manager) = manager {
         let state = &manager.state;
-        let addresses = state.networks().map(|it| addresses(state, it));
+        let addresses = state.networks().map(|network| addresses(state, network));
         network["Addresses"] = addresses.collect();
     }
     json!({
@@ -40,16 +40,16 @@ fn raft(manager: &ManagerStatus) -> Value {
         };
         manager.state.nodes().find(is_member).map(|node| node.hostname())
     };
-    let member = |it: &Member| {
+    let member = |member: &Member| {
         json!({
-            "Member": format!("{:016x}", it.id),
-            "Hostname": hostname(it.id),
-            "Address": it.addr,
-            "Role": if it.voter { "voter" } else { "learner" },
-            "Leader": raft.leader == Some(it.id),
-            "Reachable": it.reachable,
+            "Member": format!("{:016x}", member.id),
+            "Hostname": hostname(member.id),
+            "Address": member.addr,
+            "Role": if member.voter { "voter" } else { "learner" },
+            "Leader": raft.leader == Some(member.id),
+            "Reachable": member.reachable,
             // Only the leader knows it.
-            "LastLog": log.matched.get(&it.id),
+            "LastLog": log.matched.get(&member.id),
         })
     };
     json!({
@@ -72,15 +72,15 @@ fn raft(manager: &ManagerStatus) -> Value {
 
 fn loops(manager: &ManagerStatus) -> Value {
     let time = |at: Option<Timestamp>| at.map(|at| at.to_string());
-    let status = |it: &manager::LoopStatus| {
-        let (error_at, error) = it.last_error.clone().unzip();
+    let status = |status: &manager::LoopStatus| {
+        let (error_at, error) = status.last_error.clone().unzip();
         json!({
-            "Loop": it.name,
-            "LastRun": time(it.last_run),
-            "Lag": it.lag,
-            "Queue": it.queue_length,
-            "Restarts": it.failures,
-            "Errors": it.errors,
+            "Loop": status.name,
+            "LastRun": time(status.last_run),
+            "Lag": status.lag,
+            "Queue": status.queue_length,
+            "Restarts": status.failures,
+            "Errors": status.errors,
             "LastErrorAt": time(error_at),
             "LastError": error,
         })
@@ -109,7 +109,8 @@ fn store(state: &State) -> Value {
 }
 
 fn addresses(state: &State, network: &Network) -> Value {
-    let subnets: Vec<String> = network.subnets.iter().map(|it| it.subnet.to_string()).collect();
+    let subnets: Vec<String> =
+        network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
     let free = network.subnets.iter().map(|subnet| state.allocations().free(network, subnet)).min();
     json!({
         "Network": network.spec.name,

@@ -133,7 +133,8 @@ impl Daemon for DockerDaemon {
     }
 
     async fn join(&self, request: api_docker::Join) -> Result<(), ApiError> {
-        let (membership, canceled) = (self.0.clone(), CancellationToken::new());
+        let membership = self.0.clone();
+        let canceled = CancellationToken::new();
         let _disconnected = canceled.clone().drop_guard();
         let join = Join {
             remote_addr: request.remote_addr,

@@ -19,8 +19,8 @@ use worker_api::MachineApi;
 use crate::containers::ContainerRouter;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
-use crate::peers::Peers;
 use crate::options::RaftTiming;
+use crate::peers::Peers;
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, LogLevels, RecentLog, health};
 

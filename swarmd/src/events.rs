@@ -94,9 +94,11 @@ impl Rpc for EventSource {
 }
 
 fn query(request: wire::WatchRequest, with_audit: bool) -> Result<EventQuery, Status> {
-    let filters = request.filters.iter().map(|text| text.parse::<Filter>());
-    let filters = filters.collect::<Result<_, _>>();
-    let filters = filters
+    let filters = request
+        .filters
+        .iter()
+        .map(|text| text.parse::<Filter>())
+        .collect::<Result<_, _>>()
         .map_err(|problem| Status::invalid_argument(format!("invalid filter: {problem}")))?;
     let filter = EventFilter::new(filters);
     let after = Some(&request.after).filter(|after| !after.is_empty());

@@ -81,7 +81,8 @@ fn connection(facts: &Facts<'_>) -> Option<Finding> {
 
 /// Writes the problems as text, with a line for each.
 pub(crate) fn page(problems: &[Finding]) -> String {
-    let line = |it: &Finding| format!("{}: {}: {}\n", it.check, it.problem, it.remedy);
+    let line =
+        |finding: &Finding| format!("{}: {}: {}\n", finding.check, finding.problem, finding.remedy);
     problems.iter().map(line).collect()
 }
 
@@ -114,7 +115,7 @@ mod tests {
             now: Timestamp(9),
         };
         change(&mut facts);
-        problems(facts).into_iter().map(|it| it.check).collect()
+        problems(facts).into_iter().map(|finding| finding.check).collect()
     }
 
     #[test]
@@ -124,12 +125,14 @@ mod tests {
         let none: [&str; 0] = [];
         assert_eq!(checks(Active, Worker, |_| ()), none);
         assert_eq!(checks(Active, Manager, |_| ()), none);
-        let no_leader = |it: &mut Facts<'_>| (it.has_leader, it.is_connected) = (false, false);
+        let no_leader =
+            |facts: &mut Facts<'_>| (facts.has_leader, facts.is_connected) = (false, false);
         assert_eq!(checks(Active, Manager, no_leader), ["managers"]);
         assert_eq!(checks(Active, Worker, no_leader), ["managers"]);
-        let full = |it: &mut Facts<'_>| it.disk = Some(Finding::error("disk", "full", "clean up"));
+        let full =
+            |facts: &mut Facts<'_>| facts.disk = Some(Finding::error("disk", "full", "clean up"));
         assert_eq!(checks(Locked, Manager, full), ["node", "disk"]);
-        let late = |it: &mut Facts<'_>| it.now = Timestamp(11);
+        let late = |facts: &mut Facts<'_>| facts.now = Timestamp(11);
         assert_eq!(checks(Active, Worker, late), ["certificate"]);
     }
 }

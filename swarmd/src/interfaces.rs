@@ -8,8 +8,10 @@ use crate::address::InterfaceAddress;
 pub(crate) fn interface_addresses() -> std::io::Result<Vec<InterfaceAddress>> {
     let mut interfaces = if_addrs::get_if_addrs()?;
     interfaces.retain(|interface| !is_named_bridge(&interface.name));
-    let address =
-        |it: if_addrs::Interface| InterfaceAddress { address: it.ip(), interface: it.name };
+    let address = |interface: if_addrs::Interface| InterfaceAddress {
+        address: interface.ip(),
+        interface: interface.name,
+    };
     Ok(interfaces.into_iter().map(address).collect())
 }
 
@@ -36,7 +38,10 @@ mod tests {
     #[test]
     fn loopback_address_is_its_own_source() {
         let all = interface_addresses().unwrap();
-        assert!(all.iter().any(|it| it.interface == "lo" && it.address.is_loopback()), "{all:?}");
+        assert!(
+            all.iter().any(|entry| entry.interface == "lo" && entry.address.is_loopback()),
+            "{all:?}"
+        );
         assert_eq!(
             source_address("127.0.0.1:1".parse().unwrap()).unwrap(),
             IpAddr::from([127, 0, 0, 1])

@@ -148,7 +148,8 @@ impl KeyRotator {
             "" => None,
             text => Some(text.parse()?),
         };
-        let (version, is_locked) = (wanted.key_version, key.is_some());
+        let version = wanted.key_version;
+        let is_locked = key.is_some();
         self.on_disk(move |files| {
             files.relock(key.as_ref(), |file| {
                 file.set_kek_version(version);

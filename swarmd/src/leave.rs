@@ -4,12 +4,12 @@ use manager::raft::Status;
 
 /// Explains why a manager requires `--force` to leave.
 pub(crate) fn warning(status: &Status) -> String {
-    let voters: Vec<_> = status.members.iter().filter(|it| it.voter).collect();
-    let others = voters.iter().filter(|it| it.id != status.member_id).count();
+    let voters: Vec<_> = status.members.iter().filter(|member| member.voter).collect();
+    let others = voters.iter().filter(|voter| voter.id != status.member_id).count();
     let others_reachable =
-        voters.iter().filter(|it| it.id != status.member_id && it.reachable).count();
+        voters.iter().filter(|voter| voter.id != status.member_id && voter.reachable).count();
     let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
-    if voters.iter().all(|it| it.id != status.member_id) {
+    if voters.iter().all(|voter| voter.id != status.member_id) {
         return "this node is joining as a manager, and has no vote yet: use --force".to_owned();
     }
     if others == 0 {

@@ -94,7 +94,8 @@ pub(crate) fn serve(
         .add_service(environment.events.clone().into_service())
         .add_service(environment.control.clone());
     let incoming = transport::unix::incoming(listener, Access::of_this_process(gid), stop.clone());
-    let (stop, socket) = (stop.clone(), socket.to_owned());
+    let stop = stop.clone();
+    let socket = socket.to_owned();
     environment.tasks.spawn("local socket", async move {
         let stopped = stop.clone();
         let serving = router.serve_with_incoming_shutdown(incoming, stopped.cancelled_owned());
@@ -196,13 +197,15 @@ impl Rpc for DaemonService {
             data_path_addr: request.data_path_addr,
             availability: availability(request.availability)?,
         };
-        let (membership, canceled) = (self.membership.clone(), CancellationToken::new());
+        let membership = self.membership.clone();
+        let canceled = CancellationToken::new();
         let _disconnected = canceled.clone().drop_guard();
         let joined =
             self.membership.complete(async move { membership.join(join, &canceled).await });
         let node_id = joined.await?;
         let member = self.membership.view().borrow().member.clone();
-        let role = objects::NodeRole::from(member.as_ref().map(|it| it.role).unwrap_or_default());
+        let role =
+            objects::NodeRole::from(member.as_ref().map(|member| member.role).unwrap_or_default());
         let manager = member.filter(|_| role == objects::NodeRole::Manager);
         let manager_addr = manager.map(|member| member.advertise_addr);
         // The node learns the swarm's own port of VXLAN only later. `swarmctl doctor` tests that one.
@@ -218,7 +221,8 @@ impl Rpc for DaemonService {
         &self,
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
-        let (membership, force) = (self.membership.clone(), request.into_inner().force);
+        let membership = self.membership.clone();
+        let force = request.into_inner().force;
         let disconnected_containers = membership.environment.machine.networks.containers_on_swarm();
         self.membership.complete(async move { membership.leave(force).await }).await?;
         Ok(Response::new(LeaveResponse { disconnected_containers }))
@@ -262,12 +266,14 @@ impl Rpc for DaemonService {
         use backup_response::Part;
         let with_images = request.into_inner().with_images;
         let backup = self.membership.backup().await?;
-        let (mut header, state) = (backup.header, backup.encoded);
+        let mut header = backup.header;
+        let state = backup.encoded;
         let mut archive: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
         if with_images {
             let images = &self.membership.environment.machine.images;
             let exported = backup_images::export(images, &backup.state, backup.node_id).await?;
-            (header.images, archive) = (Some(exported.0), exported.1);
+            header.images = Some(exported.0);
+            archive = exported.1;
         }
         let count = state.len().div_ceil(CHUNK_BYTES);
         let chunks = (0..count).map(move |number| {
@@ -287,7 +293,7 @@ impl Rpc for DaemonService {
     ) -> Result<Response<RestoreResponse>, Status> {
         use restore_request::Part;
         let mut parts = request.into_inner();
-        let first = parts.message().await?.and_then(|it| it.part);
+        let first = parts.message().await?.and_then(|message| message.part);
         let Some(Part::Options(options)) = first else {
             return Err(Status::invalid_argument("the first message must contain the options"));
         };
@@ -296,7 +302,7 @@ impl Rpc for DaemonService {
             return Err(Status::invalid_argument("the backup is too large"));
         }
         let mut state = Vec::with_capacity(size);
-        while let Some(Part::Data(data)) = parts.message().await?.and_then(|it| it.part) {
+        while let Some(Part::Data(data)) = parts.message().await?.and_then(|message| message.part) {
             if state.len() + data.len() > size {
                 return Err(Status::invalid_argument("more data than announced"));
             }
@@ -322,7 +328,7 @@ impl Rpc for DaemonService {
     ) -> Result<Response<GetDebugInfoResponse>, Status> {
         let environment = &self.membership.environment;
         let networks = environment.engine.networks.statistics();
-        let manager = environment.monitor.load_full().map(|it| it.status());
+        let manager = environment.monitor.load_full().map(|monitor| monitor.status());
         Ok(Response::new(GetDebugInfoResponse {
             json: debug_info::collect(&networks, manager.as_ref()).to_string(),
             log: environment.recent_log.lines(),

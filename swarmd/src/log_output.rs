@@ -92,7 +92,8 @@ mod tests {
     #[test]
     fn json_stays_valid() {
         let buffer = Buffer::default();
-        let (stream, recent) = (buffer.clone(), RecentLog::default());
+        let stream = buffer.clone();
+        let recent = RecentLog::default();
         let copy = recent.clone();
         let subscriber = tracing_subscriber::fmt()
             .json()

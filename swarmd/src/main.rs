@@ -227,9 +227,10 @@ fn host(text: &str) -> Result<String, String> {
         let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '-';
         (1..=63).contains(&label.len()) && label.chars().all(is_valid)
     };
-    match text.parse::<std::net::IpAddr>().is_ok() || text.split('.').all(is_label) {
-        true => Ok(text.to_owned()),
-        false => Err("it must be a host name or an IP address, without a port".to_owned()),
+    if text.parse::<std::net::IpAddr>().is_ok() || text.split('.').all(is_label) {
+        Ok(text.to_owned())
+    } else {
+        Err("it must be a host name or an IP address, without a port".to_owned())
     }
 }
 
@@ -274,8 +275,8 @@ fn configure(mut line: Vec<OsString>) -> anyhow::Result<(Arguments, ConfigFile)>
         return Ok((arguments, ConfigFile::default()));
     }
     let path = &arguments.config_file;
-    let file = ConfigFile::read(path, &Arguments::command(), &given);
-    let file = file.with_context(|| path.display().to_string())?;
+    let file = ConfigFile::read(path, &Arguments::command(), &given)
+        .with_context(|| path.display().to_string())?;
     line.splice(1..1, file.options.iter().map(OsString::from));
     Ok((Arguments::try_parse_from(line)?, file))
 }
@@ -349,9 +350,10 @@ impl Arguments {
                 userns_remap: self.userns_remap,
                 selinux_enabled: self.selinux_enabled,
                 key_period: Duration::from_secs(self.wireguard_key_period),
-                wireguard: match self.kernel_wireguard {
-                    true => Wireguard::detect(),
-                    false => Wireguard::UserSpace,
+                wireguard: if self.kernel_wireguard {
+                    Wireguard::detect()
+                } else {
+                    Wireguard::UserSpace
                 },
                 firewall: if self.no_firewall_integration {
                     worker::FirewallIntegration::Off
@@ -395,9 +397,10 @@ async fn serve(options: Options) -> anyhow::Result<()> {
         tracing::warn!(%error, "traces are off");
     }
     // Clients only find the default socket on their own.
-    let client = match options.socket == Path::new(SOCKET_DEFAULT) {
-        true => "swarmctl".to_owned(),
-        false => format!("swarmctl --host unix://{}", options.socket.display()),
+    let client = if options.socket == Path::new(SOCKET_DEFAULT) {
+        "swarmctl".to_owned()
+    } else {
+        format!("swarmctl --host unix://{}", options.socket.display())
     };
     let daemon = Daemon::start(options).await?;
     service_manager::notify(NotifyState::Ready);
@@ -442,8 +445,8 @@ mod released;
 /// Reads an address as Docker does: it can have a name, and without a host it means all addresses.
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
     let all = if text.starts_with(':') { "0.0.0.0" } else { "" };
-    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{all}{text}"));
-    let found = found.map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
+    let found = std::net::ToSocketAddrs::to_socket_addrs(&format!("{all}{text}"))
+        .map_err(|error| format!("use HOST:PORT, such as 127.0.0.1:9323: {error}"))?;
     let first = found.min_by_key(SocketAddr::is_ipv6);
     first.ok_or_else(|| "the host has no address".to_owned())
 }
@@ -485,7 +488,7 @@ mod tests {
         ];
         for (settings, given, options, ignored) in table {
             let (_, file) = with_file(settings, given).unwrap();
-            let keys: Vec<&str> = file.ignored.iter().map(|it| it.key.as_str()).collect();
+            let keys: Vec<&str> = file.ignored.iter().map(|setting| setting.key.as_str()).collect();
             assert_eq!(
                 (&*file.options.join(" "), &*keys.join(" ")),
                 (options, ignored),

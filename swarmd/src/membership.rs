@@ -87,7 +87,7 @@ impl Membership {
     /// Waits until the node of an earlier start was resumed.
     pub(crate) async fn started(&self) {
         // The sender is in this object.
-        let _ = self.has_started.subscribe().wait_for(|it| *it).await;
+        let _ = self.has_started.subscribe().wait_for(|has_started| *has_started).await;
     }
 
     /// Sets the status that users see until the node has started.
@@ -104,7 +104,8 @@ impl Membership {
         change: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let tasks = &self.environment.tasks;
-        let (stopping, (done, result)) = (tasks.stopping(), oneshot::channel());
+        let stopping = tasks.stopping();
+        let (done, result) = oneshot::channel();
         tasks.spawn("change of the node", async move {
             if let Some(changed) = stopping.run_until_cancelled(change).await {
                 // The client may have disconnected.
@@ -145,12 +146,11 @@ impl Membership {
             self.environment.erase().await?;
             return Ok(None);
         }
-        let identity = match self.environment.files.is_locked()? {
-            true => {
-                tracing::warn!("this manager is locked: waiting for `swarmctl swarm unlock`");
-                None
-            }
-            false => match self.environment.files.load()? {
+        let identity = if self.environment.files.is_locked()? {
+            tracing::warn!("this manager is locked: waiting for `swarmctl swarm unlock`");
+            None
+        } else {
+            match self.environment.files.load()? {
                 Some(identity) => Some(identity),
                 None => {
                     if let Err(error) = self.environment.engine.clear().await {
@@ -158,7 +158,7 @@ impl Membership {
                     }
                     return Ok(None);
                 }
-            },
+            }
         };
         if let Some(subject) = self.environment.files.subject()? {
             self.environment.engine.use_with_saved_networks(
@@ -235,7 +235,11 @@ impl Membership {
         let wanted = address::listen(&request.listen_addr, &machine)?;
         // Bound first, so that a manager that cannot listen does not join.
         let listener = listen(&wanted.to_string()).await;
-        let bound = listener.as_ref().ok().and_then(|it| it.local_addr().ok()).unwrap_or(wanted);
+        let bound = listener
+            .as_ref()
+            .ok()
+            .and_then(|listener| listener.local_addr().ok())
+            .unwrap_or(wanted);
         let advertise =
             advertise_towards(&request.advertise_addr, bound, remote, &data_path, &machine)?;
         let remote = remote.to_string();
@@ -245,7 +249,8 @@ impl Membership {
         if !managers.contains(&remote) {
             managers.push(remote);
         }
-        let (node_id, role) = (identity.node_id(), identity.role());
+        let node_id = identity.node_id();
+        let role = identity.role();
         let settings = Settings {
             managers: managers.clone(),
             ..settings(bound, advertise, data_path, &machine)
@@ -257,9 +262,10 @@ impl Membership {
         let node = self.begin(Start { identity, settings, manager }).await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
         *current = Some(node);
-        match self.settled_within(JOIN_TIMEOUT).await {
-            true => Ok(node_id),
-            false => Err(Error::StillJoining { after: JOIN_TIMEOUT }),
+        if self.settled_within(JOIN_TIMEOUT).await {
+            Ok(node_id)
+        } else {
+            Err(Error::StillJoining { after: JOIN_TIMEOUT })
         }
     }
 

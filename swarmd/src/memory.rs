@@ -42,7 +42,9 @@ pub fn tune_allocator() {
 
 /// Returns memory to the system after the start, and after each burst of work. Never returns.
 pub async fn release_when_idle() {
-    let (mut time_before, mut faults_at_release, mut idle_periods) = (Duration::ZERO, 0, 0_u32);
+    let mut time_before = Duration::ZERO;
+    let mut faults_at_release = 0;
+    let mut idle_periods = 0_u32;
     loop {
         tokio::time::sleep(IDLE_PERIOD).await;
         let (time, faults) = usage();
@@ -70,7 +72,8 @@ fn usage() -> (Duration, libc::c_long) {
         libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
         usage
     };
-    let micros = [usage.ru_utime, usage.ru_stime].map(|it| it.tv_sec * 1_000_000 + it.tv_usec);
+    let micros =
+        [usage.ru_utime, usage.ru_stime].map(|time| time.tv_sec * 1_000_000 + time.tv_usec);
     (Duration::from_micros(micros.iter().sum::<i64>().unsigned_abs()), usage.ru_minflt)
 }
 
@@ -81,7 +84,8 @@ fn release() {
         static __executable_start: u8;
         static _etext: u8;
     }
-    let (start, end) = (&raw const __executable_start, &raw const _etext);
+    let start = &raw const __executable_start;
+    let end = &raw const _etext;
     let length = (end.addr() - start.addr()) & !(rustix::param::page_size() - 1);
     // SAFETY: the linker puts only read-only pages between these symbols, so they equal the file from which they
     // return. Trimming only affects free memory.

@@ -107,9 +107,10 @@ impl Membership {
         self.resume_into(&mut current).await;
         written?;
         tracing::warn!(node = %subject.node_id, "this node is now the only manager of the swarm");
-        match self.settled_within(JOIN_TIMEOUT).await {
-            true => Ok(response),
-            false => Err(Error::StillJoining { after: JOIN_TIMEOUT }),
+        if self.settled_within(JOIN_TIMEOUT).await {
+            Ok(response)
+        } else {
+            Err(Error::StillJoining { after: JOIN_TIMEOUT })
         }
     }
 
@@ -130,9 +131,11 @@ impl Membership {
     /// Writes the new Raft group and the settings of its only manager.
     async fn replace_group(&self, identity: &Identity, settings: &Settings) -> Result<(), Error> {
         let environment = &self.environment;
-        let (files, raft_dir) = (&environment.files, environment.state_dir.raft());
+        let files = &environment.files;
+        let raft_dir = environment.state_dir.raft();
         let options = running_manager::raft_options(files, raft_dir, environment.timing).await?;
-        let (node_id, addr) = (identity.node_id(), settings.advertise_addr.clone());
+        let node_id = identity.node_id();
+        let addr = settings.advertise_addr.clone();
         let own = addr.clone();
         let first = move |raft_id| {
             let member = ManagerStatus { raft_id, addr: own };
@@ -155,8 +158,13 @@ impl Membership {
         manager.raft.read_barrier().await.map_err(|_| Error::UnconfirmedBackup)?;
         let state = manager.store.state();
         let cluster = state.cluster().ok_or(Error::NoManagerToBackUp)?;
-        let node_id = self.view().borrow().member.as_ref().map(|own| own.node_id);
-        let node_id = node_id.ok_or(Error::NoManagerToBackUp)?;
+        let node_id = self
+            .view()
+            .borrow()
+            .member
+            .as_ref()
+            .map(|own| own.node_id)
+            .ok_or(Error::NoManagerToBackUp)?;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let mut header = wire::BackupHeader {
             cluster_id: cluster.id.to_string(),
@@ -208,11 +216,13 @@ impl Membership {
             manager: Some((Bootstrap::Restore(Box::new(restored)), listener)),
         };
         *current = Some(self.begin(start).await?);
-        let (node, cluster) = (&response.node_id, &response.cluster_id);
+        let node = &response.node_id;
+        let cluster = &response.cluster_id;
         tracing::warn!(node, cluster, "swarm restored from a backup");
-        match self.settled_within(JOIN_TIMEOUT).await {
-            true => Ok(response),
-            false => Err(Error::StillJoining { after: JOIN_TIMEOUT }),
+        if self.settled_within(JOIN_TIMEOUT).await {
+            Ok(response)
+        } else {
+            Err(Error::StillJoining { after: JOIN_TIMEOUT })
         }
     }
 }
@@ -228,13 +238,13 @@ async fn examine(
     // A member that does not respond in time may delay the others.
     let responding = search.unwrap_or_else(|_| {
         let members = group.members.iter();
-        let others = members.filter(|it| it.voter && it.id != group.member_id);
-        others.filter(|it| it.reachable && group.leader.is_some()).cloned().collect()
+        let others = members.filter(|member| member.voter && member.id != group.member_id);
+        others.filter(|other| other.reachable && group.leader.is_some()).cloned().collect()
     });
-    let voters = group.members.iter().filter(|it| it.voter).count();
-    let is_responding = |id: u64| responding.iter().any(|it| it.id == id);
+    let voters = group.members.iter().filter(|member| member.voter).count();
+    let is_responding = |id: u64| responding.iter().any(|member| member.id == id);
     if responding.len() + 1 > voters / 2 && !force {
-        let managers = responding.into_iter().map(|it| it.addr).collect();
+        let managers = responding.into_iter().map(|member| member.addr).collect();
         return Err(Error::QuorumExists(managers));
     }
     let state = manager.store.state();
@@ -254,9 +264,9 @@ async fn examine(
     };
     let last_change = state
         .nodes()
-        .map(|it| it.meta.updated_at)
-        .chain(state.services().map(|it| it.meta.updated_at))
-        .chain(state.tasks().map(|it| it.meta.updated_at))
+        .map(|node| node.meta.updated_at)
+        .chain(state.services().map(|service| service.meta.updated_at))
+        .chain(state.tasks().map(|task| task.meta.updated_at))
         .max();
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     Ok(wire::ForceNewClusterResponse {
@@ -287,10 +297,7 @@ async fn find_original(identity: &Identity, old: &Settings, force: bool) -> Resu
         })
         .collect();
     let responding: Vec<String> = calls.filter_map(std::future::ready).collect().await;
-    match responding.is_empty() || force {
-        true => Ok(()),
-        false => Err(Error::QuorumExists(responding)),
-    }
+    if responding.is_empty() || force { Ok(()) } else { Err(Error::QuorumExists(responding)) }
 }
 
 impl From<manager::RestoreError> for Error {

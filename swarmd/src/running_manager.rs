@@ -147,7 +147,7 @@ impl RunningManager {
     pub(crate) fn is_member(&self) -> bool {
         let status = self.manager.raft().status();
         let status = status.borrow();
-        status.members.iter().any(|it| it.id == status.member_id && it.voter)
+        status.members.iter().any(|member| member.id == status.member_id && member.voter)
     }
 
     /// True after this manager has joined the Raft group and the store contains its member ID.

@@ -138,7 +138,8 @@ impl StateDir {
     fn move_agent_files(&self) -> Result<(), Error> {
         let previous = self.containers().join(ENDPOINTS);
         let current = self.agent().join(ENDPOINTS);
-        let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
+        let modified =
+            |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
         if modified(&previous) > modified(&current) {
             let dir = self.agent();
             files::create_private_dir(&dir).map_err(io_error("create", &dir))?;
@@ -230,7 +231,8 @@ impl StateDir {
     /// # Errors
     /// On file system errors. The originals never change.
     pub fn archive(&self) -> Result<(), Error> {
-        let (copy, unfinished) = (self.path.join(REMOVED), self.path.join("removed.tmp"));
+        let copy = self.path.join(REMOVED);
+        let unfinished = self.path.join("removed.tmp");
         remove_tree(&unfinished)?;
         files::create_private_dir(&unfinished).map_err(io_error("create", &unfinished))?;
         for name in [CERTIFICATES, RAFT, SETTINGS] {
@@ -259,7 +261,7 @@ impl StateDir {
 fn make_open_dir(path: &Path) -> Result<(), Error> {
     let made = fs::DirBuilder::new().recursive(true).create(path);
     made.map_err(io_error("create", path))?;
-    let mode = fs::metadata(path).map(|it| it.permissions().mode() | 0o755);
+    let mode = fs::metadata(path).map(|metadata| metadata.permissions().mode() | 0o755);
     mode.and_then(|mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
         .map_err(io_error("change the mode of", path))
 }
@@ -267,7 +269,8 @@ fn make_open_dir(path: &Path) -> Result<(), Error> {
 fn is_in_memory(path: &Path) -> bool {
     const TMPFS_MAGIC: i64 = 0x0102_1994;
     const RAMFS_MAGIC: i64 = 0x8584_58f6;
-    rustix::fs::statfs(path).is_ok_and(|it| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&it.f_type))
+    rustix::fs::statfs(path)
+        .is_ok_and(|file_system| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&file_system.f_type))
 }
 
 /// Links files instead of copying them, so that this also works on a full disk.
@@ -307,7 +310,7 @@ mod tests {
         let first = StateDir::open(&path, &dir.path().join("run")).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
         let second = StateDir::open(&path, &dir.path().join("run")).unwrap_err();
-        assert!(matches!(&second, Error::InUse(it) if *it == path));
+        assert!(matches!(&second, Error::InUse(used) if *it == path));
         assert!(second.to_string().contains("in use"), "{second}");
         first.unlock();
         let next = StateDir::open(&path, &dir.path().join("run")).unwrap();

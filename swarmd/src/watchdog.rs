@@ -96,7 +96,9 @@ mod tests {
 
     #[test]
     fn only_loops_that_remain_in_a_step_hang() {
-        let (busy, idle, stuck) = (Activity::default(), Activity::default(), Activity::default());
+        let busy = Activity::default();
+        let idle = Activity::default();
+        let stuck = Activity::default();
         let loops = || {
             [("busy", &busy), ("idle", &idle), ("stuck", &stuck)]
                 .map(|(name, activity)| (name, activity.clone(), STEP_TICKS_MAX))

@@ -14,22 +14,31 @@ pub(crate) fn check(mut program: clap::Command) -> Result<(), String> {
 
 fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
     found.push(path.to_owned());
-    for argument in command.get_arguments().filter(|it| it.get_id() != "help") {
+    for argument in command.get_arguments().filter(|argument| argument.get_id() != "help") {
         let takes_value = argument.get_action().takes_values();
-        let long = argument.get_long_and_visible_aliases().unwrap_or_default();
-        let long = long.into_iter().map(|name| format!("--{name}"));
-        let short = argument.get_short_and_visible_aliases().unwrap_or_default();
-        let short = short.into_iter().map(|name| format!("-{name}"));
+        let long = argument
+            .get_long_and_visible_aliases()
+            .unwrap_or_default()
+            .into_iter()
+            .map(|name| format!("--{name}"));
+        let short = argument
+            .get_short_and_visible_aliases()
+            .unwrap_or_default()
+            .into_iter()
+            .map(|name| format!("-{name}"));
         for flag in long.chain(short) {
-            found.push(match takes_value {
-                true => format!("{path} {flag} VALUE"),
-                false => format!("{path} {flag}"),
+            found.push(if takes_value {
+                format!("{path} {flag} VALUE")
+            } else {
+                format!("{path} {flag}")
             });
-            let values = argument.get_possible_values().into_iter().filter(|_| takes_value);
-            let values = values.flat_map(|value| {
-                let names = value.get_name_and_aliases().map(str::to_owned);
-                names.collect::<Vec<_>>()
-            });
+            let values =
+                argument.get_possible_values().into_iter().filter(|_| takes_value).flat_map(
+                    |value| {
+                        let names = value.get_name_and_aliases().map(str::to_owned);
+                        names.collect::<Vec<_>>()
+                    },
+                );
             found.extend(values.map(|value| format!("{path} {flag}={value}")));
         }
         if let Some(position) = argument.get_index() {
@@ -39,7 +48,8 @@ fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
             found.extend((number > 1).then(|| format!("{path} argument {position}...")));
         }
     }
-    for subcommand in command.get_subcommands().filter(|it| it.get_name() != "help") {
+    for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help")
+    {
         for name in std::iter::once(subcommand.get_name()).chain(subcommand.get_all_aliases()) {
             collect(subcommand, &format!("{path} {name}"), found);
         }

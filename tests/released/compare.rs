@@ -10,16 +10,15 @@ use std::path::Path;
 pub(crate) fn check(name: &str, current: impl IntoIterator<Item = String>) -> Result<(), String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut roots = path.ancestors().map(|root| root.join("tests/released"));
-    let path = roots.find(|path| path.is_dir()).ok_or("tests/released does not exist")?;
-    let path = path.join(name);
+    let path = roots.find(|path| path.is_dir()).ok_or("tests/released does not exist")?.join(name);
     let current: BTreeSet<String> = current.into_iter().collect();
     if std::env::var_os("UPDATE_RELEASED").is_some() {
         let lines: String = current.iter().map(|line| format!("{line}\n")).collect();
         return std::fs::write(&path, lines)
             .map_err(|error| format!("{}: {error}", path.display()));
     }
-    let released = std::fs::read_to_string(&path);
-    let released = released.map_err(|error| format!("{}: {error}", path.display()))?;
+    let released =
+        std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
     if missing.is_empty() {
         return Ok(());

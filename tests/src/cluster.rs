@@ -117,8 +117,12 @@ impl Cluster {
 
     pub async fn token(&self, role: NodeRole) -> Result<String> {
         let mut control = self.a_manager().await?.control().await?;
-        let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
-        let cluster = cluster.context("a cluster")?;
+        let cluster = control
+            .get_cluster(GetClusterRequest {})
+            .await?
+            .into_inner()
+            .cluster
+            .context("a cluster")?;
         Ok(match role {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
@@ -129,7 +133,7 @@ impl Cluster {
     pub async fn ready(&self, count: usize) -> Result<()> {
         eventually("nodes to be ready", async || {
             let nodes = self.a_manager().await?.nodes().await?;
-            let ready = nodes.iter().filter(|it| state(it) == NodeState::Ready).count();
+            let ready = nodes.iter().filter(|node| state(node) == NodeState::Ready).count();
             if ready == count { Ok(()) } else { bail!("{ready} of {count} are ready") }
         })
         .await
@@ -140,7 +144,8 @@ impl Cluster {
         eventually("tasks to run", async || {
             let tasks = self.a_manager().await?.tasks(service).await?;
             let live: Vec<Task> = tasks.into_iter().filter(Task::is_runnable).collect();
-            let running = live.iter().filter(|it| it.status.state == TaskState::Running).count();
+            let running =
+                live.iter().filter(|task| task.status.state == TaskState::Running).count();
             if running == count && live.len() == count {
                 return Ok(live);
             }

@@ -51,13 +51,13 @@ impl SimExecutor {
     /// Running containers, each with a number that is unique on this node.
     pub fn running(&self) -> BTreeMap<TaskId, u32> {
         let containers = self.lock();
-        let running = containers.iter().filter(|(_, it)| it.is_running());
-        running.map(|(task, it)| (*task, it.number)).collect()
+        let running = containers.iter().filter(|(_, container)| container.is_running());
+        running.map(|(task, container)| (*task, container.number)).collect()
     }
 
     /// Ends a running container with an exit code.
     pub fn end(&self, task: TaskId, code: i32) {
-        if let Some(ended) = self.lock().get(&task).and_then(|it| it.ended.as_ref()) {
+        if let Some(ended) = self.lock().get(&task).and_then(|container| container.ended.as_ref()) {
             ended.send_replace(Some(Exit { code, reason: String::new() }));
         }
     }
@@ -95,7 +95,10 @@ impl SimulatedExecutor for SimExecutor {
     /// Each container uses half of a CPU.
     fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
         let containers = self.lock();
-        containers.iter().map(|(task, it)| (*task, it.created_at.elapsed() / 2)).collect()
+        containers
+            .iter()
+            .map(|(task, container)| (*task, container.created_at.elapsed() / 2))
+            .collect()
     }
 
     fn retain(&self, known: &BTreeSet<TaskId>) {
@@ -122,7 +125,7 @@ impl Controller for SimController {
 
     async fn prepare(&self) -> Result<(), Error> {
         let mut containers = self.machine.lock();
-        let number = containers.values().map(|it| it.number).max().unwrap_or(0) + 1;
+        let number = containers.values().map(|container| container.number).max().unwrap_or(0) + 1;
         containers.entry(self.task).or_insert(Container {
             ended: None,
             created_at: Instant::now(),
@@ -144,7 +147,8 @@ impl Controller for SimController {
         let gone = || Error::Fatal("the container is gone".to_owned());
         let mut ended = {
             let containers = self.machine.lock();
-            let container = containers.get(&self.task).and_then(|it| it.ended.as_ref());
+            let container =
+                containers.get(&self.task).and_then(|container| container.ended.as_ref());
             container.ok_or_else(gone)?.subscribe()
         };
         let exit = ended.wait_for(Option::is_some).await.map_err(|_| gone())?.clone();

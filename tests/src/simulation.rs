@@ -83,7 +83,8 @@ impl Simulation {
         let started_at = Instant::now();
         let clock = move || EPOCH.plus(started_at.elapsed());
         let system = System::new(clock, CountedIds::default());
-        let (spec, availability) = (ClusterSpec::default(), Availability::Active);
+        let spec = ClusterSpec::default();
+        let availability = Availability::Active;
         let initial =
             InitialState::generate(spec, availability, identity::NODE_VALIDITY_MIN, &system)
                 .expect("the system has randomness");
@@ -112,8 +113,8 @@ impl Simulation {
         let node_id = self.join(NodeRole::Manager).await;
         let begin = Bootstrap::Join(self.addrs());
         let index = self.add_machine(node_id, begin).await;
-        self.until("the manager has joined", |it| {
-            let manager = it.managers[index].manager();
+        self.until("the manager has joined", |cluster| {
+            let manager = cluster.managers[index].manager();
             manager.is_some_and(|manager| *manager.joined().borrow())
         })
         .await;
@@ -206,16 +207,20 @@ impl Simulation {
             NodeRole::Manager => root.manager_token.clone(),
         };
         let stranger = self.network.stranger();
-        let channel = raft::Dialer::dial(&stranger, &leader.addr).await;
-        let channel = channel.expect("the leader accepts connections");
+        let channel = raft::Dialer::dial(&stranger, &leader.addr)
+            .await
+            .expect("the leader accepts connections");
         let key = PrivateKey::generate().expect("the system has randomness");
         let request = IssueNodeCertificateRequest {
             csr_pem: key.csr_pem().expect("the key is valid"),
             token,
             ..IssueNodeCertificateRequest::default()
         };
-        let issued = CaClient::new(channel).issue_node_certificate(request).await;
-        let issued = issued.expect("the token is valid").into_inner();
+        let issued = CaClient::new(channel)
+            .issue_node_certificate(request)
+            .await
+            .expect("the token is valid")
+            .into_inner();
         issued.node_id.parse().expect("managers send valid IDs")
     }
 
@@ -231,13 +236,13 @@ impl Simulation {
 
     /// Addresses of all managers.
     pub fn addrs(&self) -> Vec<String> {
-        self.managers.iter().map(|it| it.addr.clone()).collect()
+        self.managers.iter().map(|manager| manager.addr.clone()).collect()
     }
 
     /// Index of the leader, if there is exactly one among the running managers.
     pub fn leader(&self) -> Option<usize> {
-        let leads = |it: &Machine| {
-            let manager = it.manager();
+        let leads = |machine: &Machine| {
+            let manager = machine.manager();
             manager.is_some_and(|manager| manager.status().raft.is_leader)
         };
         let mut leaders = (0..self.managers.len()).filter(|index| leads(&self.managers[*index]));
@@ -246,7 +251,7 @@ impl Simulation {
 
     /// Waits for a leader and returns its index.
     pub async fn wait_for_leader(&self) -> usize {
-        self.until("there is a leader", |it| it.leader().is_some()).await;
+        self.until("there is a leader", |cluster| cluster.leader().is_some()).await;
         self.leader().expect("nothing happened since")
     }
 
@@ -273,7 +278,7 @@ impl Simulation {
 
     /// Running tasks of a service, according to the leader.
     pub fn running(&self, service: &str) -> Vec<Arc<Task>> {
-        let Some(manager) = self.leader().and_then(|it| self.managers[it].manager()) else {
+        let Some(manager) = self.leader().and_then(|index| self.managers[index].manager()) else {
             return vec![];
         };
         let state = manager.store().state();
@@ -282,7 +287,7 @@ impl Simulation {
         };
         let tasks = state.tasks_of_service(service.id);
         tasks
-            .filter(|it| it.is_runnable() && it.status.state == TaskState::Running)
+            .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
             .cloned()
             .collect()
     }

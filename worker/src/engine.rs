@@ -108,7 +108,8 @@ impl Engine {
             selinux_enabled: options.selinux_enabled,
             networks: Some(networks.clone()),
         };
-        let (builds_dir, puller) = (options.state_dir.join("builds"), images.puller.clone());
+        let builds_dir = options.state_dir.join("builds");
+        let puller = images.puller.clone();
         let builder = Builder::open(&builds_dir, images.store.clone(), puller, programs)?;
         let executor = ContainerExecutor::open(containers::Options {
             state_dir: options.state_dir,
@@ -164,8 +165,8 @@ impl Engine {
         if let Some(parts) = &self.containers {
             parts.executor.volumes().set_moves(&BTreeSet::new());
         }
-        let node = machine_node(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default());
-        let node = node.unwrap_or_else(|| NodeId::generate(&mut OsRandom));
+        let node = machine_node(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default())
+            .unwrap_or_else(|| NodeId::generate(&mut OsRandom));
         self.networks.set_node_addresses(node, Vec::new(), MANAGER_PORT_DEFAULT);
     }
 

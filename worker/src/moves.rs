@@ -62,7 +62,8 @@ impl VolumeMoves {
     pub async fn run(self) {
         let mut notices = self.notices.clone();
         notices.mark_changed();
-        let (mut started, mut jobs) = (BTreeSet::new(), JoinSet::new());
+        let mut started = BTreeSet::new();
+        let mut jobs = JoinSet::new();
         loop {
             tokio::select! {
                 Ok(()) = notices.changed() => {}
@@ -123,7 +124,8 @@ impl VolumeMoves {
             }
         }
         while let Some(phase) = self.decision(id).await {
-            let (volumes, is_switched) = (self.volumes.clone(), phase == MovePhase::Switched);
+            let volumes = self.volumes.clone();
+            let is_switched = phase == MovePhase::Switched;
             let names = order.volumes.clone();
             let has_old_copy = is_switched && order.from == self.node;
             if has_old_copy && let Err(error) = self.note_idle_users().await {
@@ -155,7 +157,8 @@ impl VolumeMoves {
             Ok(()) => report.step = MoveStep::Verified,
             Err(mut error) => {
                 error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
-                (report.step, report.error) = (MoveStep::Failed, error);
+                report.step = MoveStep::Failed;
+                report.error = error;
             }
         });
     }

@@ -81,7 +81,8 @@ impl Worker {
             tls: parts.tls,
             system: parts.system,
         });
-        let (tasks, leaving) = (TaskGroup::default(), agent.leaving());
+        let tasks = TaskGroup::default();
+        let leaving = agent.leaving();
         let running = agent.run(tasks.stopping());
         tasks.spawn("agent", async move { running.await.map_err(|error| failure::chain(&error)) });
         Self { tasks, leaving }

@@ -484,7 +484,8 @@ mod tests {
     #[test]
     fn only_streams_use_the_runtime() {
         for (file, is_allowed) in [("streams/exec.rs", true), ("local.rs", false)] {
-            let (file, mut problems) = (format!("api/grpc/machine/src/{file}"), Vec::new());
+            let file = format!("api/grpc/machine/src/{file}");
+            let mut problems = Vec::new();
             check_source(&file, "use runtime::Container;", &mut problems);
             assert_eq!(problems.is_empty(), is_allowed, "{file}");
         }

@@ -166,7 +166,7 @@ fn expand(tree: &str) -> Vec<Vec<String>> {
         return vec![parts.map(|part| part.trim().to_owned()).collect()];
     };
     let prefix: Vec<String> =
-        prefix.trim().split("::").filter(|it| !it.is_empty()).map(str::to_owned).collect();
+        prefix.trim().split("::").filter(|part| !part.is_empty()).map(str::to_owned).collect();
     let mut depth = 0;
     group[..group.rfind('}').unwrap_or(group.len())]
         .split(|c| {

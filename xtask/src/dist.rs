@@ -120,9 +120,10 @@ impl Release {
 
     /// A tool for programs of this architecture.
     fn tool(&self, name: &str) -> String {
-        match self.is_foreign() {
-            true => format!("{}-linux-gnu-{name}", self.architecture),
-            false => name.to_owned(),
+        if self.is_foreign() {
+            format!("{}-linux-gnu-{name}", self.architecture)
+        } else {
+            name.to_owned()
         }
     }
 }
@@ -158,10 +159,7 @@ fn print_sizes(files: &[PathBuf]) -> Result<()> {
 
 /// Builds, packs and checks the programs for one architecture. Returns the created files.
 fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
-    packages::install(match release.is_archive_only {
-        true => packages::ARCHIVE,
-        false => packages::DIST,
-    });
+    packages::install(if release.is_archive_only { packages::ARCHIVE } else { packages::DIST });
     if release.is_cross_build() {
         packages::install(packages::AARCH64);
     }
@@ -231,9 +229,10 @@ fn compile(release: &Release) -> Result<PathBuf> {
     let mut build = build::cargo_with_progress("build");
     build.args(["--target", &target]);
     // The result must not depend on the directories of this machine.
-    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
-    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
-    let home = home.context("cargo has a home directory")?;
+    let home = std::env::var_os("CARGO_HOME")
+        .map(PathBuf::from)
+        .or_else(|| Some(std::env::home_dir()?.join(".cargo")))
+        .context("cargo has a home directory")?;
     let renamed = [(build::root(), "swarm"), (home, "cargo")];
     let flags = renamed.map(|(path, name)| {
         let flag = format!("--remap-path-prefix={}=/usr/src/{name}", path.display());
@@ -347,11 +346,8 @@ fn remove_previous(output: &Path, release: &Release) -> Result<()> {
         if !architectures.iter().any(|part| name.contains(part)) {
             continue;
         }
-        match path.is_dir() {
-            true => std::fs::remove_dir_all(&path),
-            false => std::fs::remove_file(&path),
-        }
-        .with_context(|| path.display().to_string())?;
+        if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) }
+            .with_context(|| path.display().to_string())?;
     }
     Ok(())
 }

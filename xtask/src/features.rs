@@ -58,8 +58,7 @@ fn compare(packages: &[Package<'_>], problems: &mut Vec<String>) {
             let selected = [member];
             let selection = Selection::new(packages, &selected, with_tests);
             for (unit, features) in &selection.features {
-                let missing = all.features[unit].difference(features);
-                let missing: Vec<&str> = missing.copied().collect();
+                let missing: Vec<&str> = all.features[unit].difference(features).copied().collect();
                 if !missing.is_empty() && reported.insert(*unit) {
                     problems.push(format!(
                         "`cargo build -p {}` compiles {} again, without the features {missing:?}: add \
@@ -95,8 +94,12 @@ impl<'a, 'p> Selection<'a, 'p> {
             waiting: Vec::new(),
         };
         for package in selected {
-            let default = packages[*package].features.get_key_value("default");
-            let default: Vec<&str> = default.map(|(name, _)| *name).into_iter().collect();
+            let default: Vec<&str> = packages[*package]
+                .features
+                .get_key_value("default")
+                .map(|(name, _)| *name)
+                .into_iter()
+                .collect();
             selection.add((*package, false), &default);
         }
         selection
@@ -120,11 +123,11 @@ impl<'a, 'p> Selection<'a, 'p> {
     fn dependencies(&self, (package, for_host): Unit) -> Vec<(&'p Dependency<'a>, Unit)> {
         let has_tests = self.with_tests && !for_host && self.selected.contains(&package);
         let dependencies = self.packages[package].dependencies.iter();
-        let used = dependencies.filter(|it| it.kind != "dev" || has_tests);
-        let is_for_host = |it: &Dependency<'_>| {
-            for_host || it.kind == "build" || self.packages[it.package].is_macro
+        let used = dependencies.filter(|dependency| dependency.kind != "dev" || has_tests);
+        let is_for_host = |dependency: &Dependency<'_>| {
+            for_host || dependency.kind == "build" || self.packages[dependency.package].is_macro
         };
-        used.map(|it| (it, (it.package, is_for_host(it)))).collect()
+        used.map(|dependency| (dependency, (dependency.package, is_for_host(dependency)))).collect()
     }
 
     fn add_feature(&mut self, unit: Unit, feature: &'a str) {
@@ -172,12 +175,12 @@ impl<'a, 'p> Selection<'a, 'p> {
             return;
         }
         let mut dependencies = self.dependencies(unit);
-        dependencies.retain(|(it, _)| it.is_optional && it.name == name);
+        dependencies.retain(|(dependency, _)| dependency.is_optional && dependency.name == name);
         for (dependency, used) in &dependencies {
             self.add(*used, &dependency.features);
         }
         let waiting = &mut self.waiting;
-        let ready = waiting.extract_if(.., |it| (it.0, it.1) == (unit, name));
+        let ready = waiting.extract_if(.., |entry| (entry.0, entry.1) == (unit, name));
         for (_, _, feature) in ready.collect::<Vec<_>>() {
             for (_, used) in &dependencies {
                 self.add_feature(*used, feature);
@@ -191,13 +194,13 @@ fn packages<'a>(metadata: &'a Value) -> Option<Vec<Package<'a>>> {
     let all = metadata["packages"].as_array()?;
     let members = metadata["workspace_members"].as_array()?;
     let nodes = metadata["resolve"]["nodes"].as_array()?;
-    let index = all.iter().enumerate().map(|(at, it)| (it["id"].as_str(), at));
-    let index: HashMap<Option<&str>, usize> = index.collect();
-    let nodes = nodes.iter().map(|node| (node["id"].as_str(), node));
-    let nodes: HashMap<Option<&str>, &Value> = nodes.collect();
+    let index: HashMap<Option<&str>, usize> =
+        all.iter().enumerate().map(|(at, package)| (package["id"].as_str(), at)).collect();
+    let nodes: HashMap<Option<&str>, &Value> =
+        nodes.iter().map(|node| (node["id"].as_str(), node)).collect();
     let read = |package: &'a Value| -> Option<Package<'a>> {
         let node = nodes.get(&package["id"].as_str())?;
-        let is_macro = |it: &Value| it["kind"][0] == "proc-macro";
+        let is_macro = |target: &Value| target["kind"][0] == "proc-macro";
         let mut dependencies = vec![];
         for used in node["deps"].as_array()? {
             let at = *index.get(&used["pkg"].as_str())?;
@@ -239,8 +242,8 @@ fn is_same(declared: &Value, used: &Value, package: &Value) -> bool {
             name => is_named(name),
         }
         && kinds
-            .map(|it| (&it["kind"], &it["target"]))
-            .any(|it| it == (&declared["kind"], &declared["target"]))
+            .map(|kind| (&kind["kind"], &kind["target"]))
+            .any(|kind| kind == (&declared["kind"], &declared["target"]))
 }
 
 fn dependency<'a>(declared: &'a Value, at: usize, package: &'a Value) -> Option<Dependency<'a>> {

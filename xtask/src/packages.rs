@@ -211,7 +211,7 @@ pub(crate) fn install(tools: &[Tool]) {
         return;
     }
     // Ubuntu's Chromium needs snapd, which must not keep the other packages from being installed.
-    for package in packages.into_iter().filter(|it| !install(&[it])) {
+    for package in packages.into_iter().filter(|package| !install(&[package])) {
         eprintln!("apt-get failed to install {package}");
     }
 }
@@ -254,8 +254,8 @@ pub(crate) fn require_mounts() -> Result<()> {
 
 /// Whether a file system is mounted at `dir`, according to `/proc/self/mountinfo`.
 fn has_mount(mounts: &str, dir: &str) -> bool {
-    let mut dirs = mounts.lines().filter_map(|it| it.split(' ').nth(4));
-    dirs.any(|it| it == dir)
+    let mut dirs = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    dirs.any(|mounted| mounted == dir)
 }
 
 pub(crate) fn is_root() -> bool {

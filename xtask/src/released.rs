@@ -34,16 +34,20 @@ pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     for format in formats(&table) {
         let source = std::fs::read_to_string(root.join(format.path))
             .with_context(|| format!("{FORMATS}: {}", format.path))?;
-        errors.extend(format.check(&source, &commits).err().map(|it| it.to_string()));
+        errors.extend(format.check(&source, &commits).err().map(|error| error.to_string()));
     }
     Ok(())
 }
 
 /// The elements of a `.proto` file, each with its package and message.
 fn elements(text: &str) -> Vec<String> {
-    let code = text.lines().map(|line| line.split("//").next().unwrap_or_default());
-    let code = code.collect::<Vec<_>>().join(" ");
-    let (mut path, mut found) = (vec![], vec![]);
+    let code = text
+        .lines()
+        .map(|line| line.split("//").next().unwrap_or_default())
+        .collect::<Vec<_>>()
+        .join(" ");
+    let mut path = vec![];
+    let mut found = vec![];
     for statement in code.split_inclusive([';', '{', '}']) {
         let (words, end) = statement.split_at(statement.len() - 1);
         let words = words.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -55,8 +59,12 @@ fn elements(text: &str) -> Vec<String> {
             (Some((_, name)), "{") => path.push(name.to_owned()),
             (_, "}") => drop(path.pop()),
             (Some(_), ";") => {
-                let names = path.iter().filter(|name| !name.is_empty());
-                let names = names.map(String::as_str).collect::<Vec<_>>().join(".");
+                let names = path
+                    .iter()
+                    .filter(|name| !name.is_empty())
+                    .map(String::as_str)
+                    .collect::<Vec<_>>()
+                    .join(".");
                 found.push(format!("{names}: {words}"));
             }
             _ => {}
@@ -104,13 +112,15 @@ fn formats(table: &str) -> impl Iterator<Item = StoredFormat<'_>> {
 impl StoredFormat<'_> {
     fn check(&self, source: &str, commits: &[&str]) -> Result<()> {
         let Self { constant, path, .. } = self;
-        let value = source.lines().find_map(|line| {
-            let (_, declared) = line.split_once(&format!("const {constant}: "))?;
-            let (_, value) = declared.split_once(" = ")?;
-            let value = value.trim_matches(|char: char| !char.is_ascii_digit());
-            value.rsplit(|char: char| !char.is_ascii_digit()).next()
-        });
-        let value = value.ok_or_else(|| anyhow!("{FORMATS}: {path} has no constant {constant}"))?;
+        let value = source
+            .lines()
+            .find_map(|line| {
+                let (_, declared) = line.split_once(&format!("const {constant}: "))?;
+                let (_, value) = declared.split_once(" = ")?;
+                let value = value.trim_matches(|char: char| !char.is_ascii_digit());
+                value.rsplit(|char: char| !char.is_ascii_digit()).next()
+            })
+            .ok_or_else(|| anyhow!("{FORMATS}: {path} has no constant {constant}"))?;
         let current = self.versions.last().map(|(version, _)| *version);
         if current != Some(value) {
             return Err(anyhow!(
@@ -137,8 +147,9 @@ fn commit(name: &str) -> Option<&str> {
 
 /// Relative paths and contents of all files with this extension.
 fn files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
-    let paths = files_in(root)?.into_iter();
-    let paths = paths.filter(|path| path.extension().is_some_and(|it| it == extension));
+    let paths = files_in(root)?
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|found| found == extension));
     let read = paths.map(|path| {
         let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         Ok((name, std::fs::read_to_string(&path)?))
@@ -147,15 +158,13 @@ fn files(root: &Path, extension: &str) -> Result<Vec<(String, String)>> {
 }
 
 fn files_in(root: &Path) -> Result<Vec<std::path::PathBuf>> {
-    let (mut found, mut left) = (vec![], vec![root.to_owned()]);
+    let mut found = vec![];
+    let mut left = vec![root.to_owned()];
     while let Some(directory) = left.pop() {
         let entries = std::fs::read_dir(&directory);
         for entry in entries.with_context(|| directory.display().to_string())? {
             let path = entry?.path();
-            match path.is_dir() {
-                true => left.push(path),
-                false => found.push(path),
-            }
+            if path.is_dir() { left.push(path) } else { found.push(path) }
         }
     }
     found.sort();

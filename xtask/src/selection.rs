@@ -31,7 +31,8 @@ pub(crate) struct Selection<'a> {
 impl<'a> Selection<'a> {
     /// Reads the arguments `[-p PACKAGE] [NAME...]`.
     pub(crate) fn parse(arguments: &[&'a str]) -> Result<Self> {
-        let (mut packages, mut names) = (vec![], vec![]);
+        let mut packages = vec![];
+        let mut names = vec![];
         let mut rest = arguments.iter();
         while let Some(word) = rest.next() {
             match *word {
@@ -83,7 +84,8 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
             continue;
         }
         let dependencies = package["dependencies"].as_array().context("dependencies")?;
-        let has_harness = name == HARNESS || dependencies.iter().any(|it| it["name"] == HARNESS);
+        let has_harness =
+            name == HARNESS || dependencies.iter().any(|dependency| dependency["name"] == HARNESS);
         for target in package["targets"].as_array().context("targets")? {
             if target["test"] != true {
                 continue;
@@ -113,10 +115,7 @@ fn targets(packages: &[&str], names: &[&str]) -> Result<Vec<Target>> {
 fn files_with_tests(source: &Path, names: &[&str]) -> Result<Vec<String>> {
     let directory = source.parent().context("a source file has a directory")?;
     let is_root = source.ends_with("main.rs") || source.ends_with("lib.rs");
-    let files = match is_root {
-        true => source_files(directory)?,
-        false => vec![source.to_owned()],
-    };
+    let files = if is_root { source_files(directory)? } else { vec![source.to_owned()] };
     let mut found = vec![];
     for file in files {
         let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
@@ -147,7 +146,7 @@ fn source_files(directory: &Path) -> Result<Vec<PathBuf>> {
 /// The names of the test functions in a source file.
 fn tests(text: &str) -> impl Iterator<Item = &str> {
     let attributes = ["#[test]", "#[tokio::test"];
-    let starts = attributes.into_iter().flat_map(move |it| text.match_indices(it));
+    let starts = attributes.into_iter().flat_map(move |attribute| text.match_indices(attribute));
     starts.filter_map(move |(start, _)| {
         let (_, function) = text[start..].split_once("fn ")?;
         function.split('(').next()
@@ -189,7 +188,7 @@ mod tests {
         let swarm = selection(&["five_daemons_survive"]);
         assert!(swarm.targets.len() == 1 && swarm.uses_programs());
         let package = selection(&["-p", "swarm-store"]);
-        assert!(package.targets.iter().all(|it| it.package == "swarm-store"));
+        assert!(package.targets.iter().all(|target| target.package == "swarm-store"));
         assert!(Selection::parse(&["-p", "swarm-store", "five_daemons_survive"]).is_err());
     }
 }

@@ -21,8 +21,7 @@ use crate::{check, packages, vm};
 pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     packages::require_mounts()?;
     let (size, arguments) = split_size(arguments);
-    let selection = (!arguments.is_empty()).then(|| Selection::parse(&arguments));
-    let selection = selection.transpose()?;
+    let selection = (!arguments.is_empty()).then(|| Selection::parse(&arguments)).transpose()?;
     let tests = build_and_install(selection.as_ref(), size)?;
     let has_machines = size == Size::Long && selection.is_none();
     let names = selection.map_or(vec![], |selection| selection.names);

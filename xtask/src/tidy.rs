@@ -134,8 +134,8 @@ fn check_tests_run(name: &str, text: &str, manifest: &str, errors: &mut Vec<Stri
 /// Whether a line is a field of a struct expression that locks a watch channel.
 fn is_borrowing_field(line: &str) -> bool {
     let field = line.trim().strip_suffix(',');
-    field.and_then(|it| it.split_once(": ")).is_some_and(|(name, value)| {
-        let is_name = name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+    field.and_then(|field| field.split_once(": ")).is_some_and(|(name, value)| {
+        let is_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
         is_name && (value.contains(".borrow()") || value.contains(".borrow_and_update()"))
     })
 }
@@ -185,8 +185,7 @@ fn check_guarantees(
             continue;
         };
         // The other words in backticks are packages.
-        let names = tests.split('`').skip(1).step_by(2);
-        let names = names.filter(|name| !name.starts_with("swarm"));
+        let names = tests.split('`').skip(1).step_by(2).filter(|name| !name.starts_with("swarm"));
         for test in names.filter(|name| in_table && !is_test(name)) {
             errors.push(format!("{name}:{}: test {test} does not exist", number + 1));
         }

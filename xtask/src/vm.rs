@@ -69,8 +69,8 @@ pub(crate) struct Tests {
 impl Tests {
     pub(crate) fn pack(built: &[Executable]) -> Result<Self> {
         let programs = build::directory(built)?;
-        let is_runtime = |it: &&Executable| {
-            it.is_test && it.package == "swarm-shim" && it.selector == "--test runtime"
+        let is_runtime = |built: &&Executable| {
+            built.is_test && built.package == "swarm-shim" && built.selector == "--test runtime"
         };
         let runtime = built.iter().find(is_runtime);
         // target/<triple>/<profile>

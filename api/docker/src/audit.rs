@@ -89,8 +89,10 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
 async fn field(request: &mut Request, name: &str) -> String {
     let object = request.object().await;
     let fields = object.iter().flat_map(Map::iter);
-    let values = fields.filter(|(key, _)| key.eq_ignore_ascii_case(name));
-    let values: Vec<&str> = values.filter_map(|(_, value)| Value::as_str(value)).collect();
+    let values: Vec<&str> = fields
+        .filter(|(key, _)| key.eq_ignore_ascii_case(name))
+        .filter_map(|(_, value)| Value::as_str(value))
+        .collect();
     let text = values.join(" ");
     request.read_ahead = Some(object);
     text
@@ -109,7 +111,8 @@ mod tests {
         let has_end =
             |route: &Route, ends: &[&str]| ends.iter().any(|end| route.path.ends_with(end));
         for route in ROUTES {
-            let (operation, path) = (route.operation, route.path);
+            let operation = route.operation;
+            let path = route.path;
             let is_read = match route.method {
                 _ if matches!(route.action, Action::Refuse(_)) => true,
                 Method::GET => !has_end(route, &["/export", "/get", "/archive", "/unlockkey"]),

@@ -57,7 +57,8 @@ pub(crate) async fn build(request: Request) -> Answer {
     };
     let archive = request.body.into_data_stream();
     job.archive = Some(archive.map_err(|error| error.to_string()).boxed());
-    let (api, id) = (Arc::clone(&request.api), request.query.get("buildid").to_owned());
+    let api = Arc::clone(&request.api);
+    let id = request.query.get("buildid").to_owned();
     let building = progress::answer(|progress| async move {
         let (sender, mut events) = mpsc::channel(EVENTS_MAX);
         let printing = async {

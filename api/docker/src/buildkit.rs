@@ -40,9 +40,13 @@ pub(crate) async fn grpc(request: Request) -> Answer {
 /// `POST /session`
 pub(crate) async fn session(request: Request) -> Answer {
     const ID: &str = "X-Docker-Expose-Session-Uuid";
-    let id = request.headers.get(ID).and_then(|id| id.to_str().ok());
-    let id = id.ok_or_else(|| Error::field(ID, "the header is required"))?;
-    let (api, id) = (Arc::clone(&request.api), id.to_owned());
+    let id = request
+        .headers
+        .get(ID)
+        .and_then(|id| id.to_str().ok())
+        .ok_or_else(|| Error::field(ID, "the header is required"))?;
+    let api = Arc::clone(&request.api);
+    let id = id.to_owned();
     upgrade(request, |connection| async move { api.builds.sessions.serve(id, connection).await })
 }
 
@@ -53,9 +57,10 @@ where
 {
     const PROTOCOL: HeaderValue = HeaderValue::from_static("h2c");
     let is_wanted = request.headers.get(header::UPGRADE) == Some(&PROTOCOL);
-    let upgrade = request.upgrade.filter(|_| is_wanted);
-    let upgrade =
-        upgrade.ok_or_else(|| Error::invalid("no upgrade proto in request: h2c is required"))?;
+    let upgrade = request
+        .upgrade
+        .filter(|_| is_wanted)
+        .ok_or_else(|| Error::invalid("no upgrade proto in request: h2c is required"))?;
     request.api.containers.reserve()?.spawn(async move {
         if let Err(error) = async { serve(upgrade.await?).await }.await {
             tracing::debug!(%error, "connection of a BuildKit client ended");

@@ -46,8 +46,12 @@ pub(crate) async fn usage(request: Request) -> Answer {
         usage["Containers"] = json!(summaries(&request.api, &all, true).await?);
     }
     if is_wanted("volume") {
-        let volumes = machine.volumes.list(true).await.into_iter();
-        let volumes = volumes.map(|(summary, size)| json!(with_usage(summary, size)));
+        let volumes = machine
+            .volumes
+            .list(true)
+            .await
+            .into_iter()
+            .map(|(summary, size)| json!(with_usage(summary, size)));
         usage["Volumes"] = volumes.collect();
     }
     if is_wanted("build-cache") {
@@ -78,15 +82,12 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
         return Err(Error::field("filters", crate::refused::ONLY_AGE_AND_SIZE));
     }
     for name in ["keep-storage", "reserved-space", "max-used-space"] {
-        for text in request.query.all(name).filter(|it| !it.is_empty()) {
-            let bytes: u64 = number(text).map_err(|it| Error::field(name, it))?;
+        for text in request.query.all(name).filter(|text| !text.is_empty()) {
+            let bytes: u64 = number(text).map_err(|error| Error::field(name, error))?;
             kept.bytes = kept.bytes.max((bytes > 0).then_some(bytes));
         }
     }
-    let bytes = match selects_none {
-        true => 0,
-        false => prune_cache(&request.api, kept).await?,
-    };
+    let bytes = if selects_none { 0 } else { prune_cache(&request.api, kept).await? };
     ok(&json!({"CachesDeleted": (bytes > 0).then_some([CACHE_ID]), "SpaceReclaimed": bytes}))
 }
 

@@ -35,15 +35,17 @@ struct WithOldFields<'a> {
 pub(crate) async fn watch(request: Request) -> Answer {
     let query = query(&request.query)?;
     let watch = |query| request.api.events.watch(query, Timestamp::now());
-    let here = control_api::watch_as(request.origin.peer.caller(), query.clone(), watch);
-    let here = here.map_err(|deleted| Error::internal(deleted.to_string()))?;
-    let here = here.map(|batch| batch.events);
+    let here = control_api::watch_as(request.origin.peer.caller(), query.clone(), watch)
+        .map_err(|deleted| Error::internal(deleted.to_string()))?
+        .map(|batch| batch.events);
     let with_tasks = query.filter.requests(EventKind::Task);
     let cluster = request.unconfirmed_cluster();
     let cluster = cluster.map(|cluster| cluster.watch_events(query)).transpose()?;
     // Clients expect to find each container of an event in their list, and Docker has no events of tasks.
     let cluster = stream::iter(cluster).flatten().map(move |mut batch| {
-        batch.events.retain(|it| !it.is_local && (with_tasks || it.kind != EventKind::Task));
+        batch
+            .events
+            .retain(|event| !event.is_local && (with_tasks || event.kind != EventKind::Task));
         batch.events
     });
     let events = stream::select(here, cluster).filter(|events| ready(!events.is_empty()));
@@ -56,7 +58,8 @@ fn query(query: &Query) -> Result<EventQuery, Error> {
         let at = time::point(query.get(name)).map_err(|problem| Error::field(name, problem))?;
         Ok::<_, Error>((!query.get(name).is_empty()).then_some(at))
     };
-    let (since, until) = (time("since")?, time("until")?.filter(|at| at.is_set()));
+    let since = time("since")?;
+    let until = time("until")?.filter(|at| at.is_set());
     if until.is_some() && since > until {
         return Err(Error::invalid("`since` time cannot be after `until` time"));
     }

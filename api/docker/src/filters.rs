@@ -56,7 +56,7 @@ impl Filters {
 
     /// Rejects keys that the list does not know.
     pub(crate) fn allow(self, known: &[&str]) -> Result<Self, Error> {
-        match self.0.iter().find(|it| !known.contains(&it.key.as_str())) {
+        match self.0.iter().find(|filter| !known.contains(&filter.key.as_str())) {
             Some(unknown) => Err(Error::invalid(format!("invalid filter '{}'", unknown.key))),
             None => Ok(self),
         }

@@ -87,10 +87,8 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
     is_framed: bool,
     session: impl FnOnce(Connection) -> F + Send + 'static,
 ) -> Response {
-    let kind = match is_framed && request.version >= TYPED {
-        true => frames::MULTIPLEXED,
-        false => frames::RAW,
-    };
+    let kind =
+        if is_framed && request.version >= TYPED { frames::MULTIPLEXED } else { frames::RAW };
     if request.upgrade.is_none() && request.body.is_end_stream() {
         let (sender, mut receiver) = mpsc::channel(1);
         slot.spawn(async move {

@@ -46,7 +46,8 @@ pub(crate) async fn history(request: Request) -> Answer {
 }
 
 async fn described(request: &Request) -> Result<(ImageDetails, Vec<HistoryEntry>), Error> {
-    let (key, images) = (request.key(), &request.api.machine.images);
+    let key = request.key();
+    let images = &request.api.machine.images;
     let failed = |cause| error(key, cause);
     let details = images.inspect(key.to_owned()).await.map_err(failed)?;
     let history = images.history(details.id.to_string()).await.map_err(failed)?;
@@ -70,7 +71,8 @@ pub(crate) async fn create(request: Request) -> Answer {
 
 pub(crate) async fn tag(request: Request) -> Answer {
     let name = name::parse(request.query.get("repo"), request.query.get("tag"))?;
-    let (key, images) = (request.key().to_owned(), &request.api.machine.images);
+    let key = request.key().to_owned();
+    let images = &request.api.machine.images;
     let tagged = images.tag(key, name).await;
     tagged.map_err(|cause| error(request.key(), cause))?;
     Ok(empty(StatusCode::CREATED))
@@ -78,7 +80,8 @@ pub(crate) async fn tag(request: Request) -> Answer {
 
 pub(crate) async fn remove(request: Request) -> Answer {
     parameters::check(&request)?;
-    let (key, force) = (request.key(), request.query.flag("force"));
+    let key = request.key();
+    let force = request.query.flag("force");
     let removed = request.api.machine.images.remove(key.to_owned(), force).await;
     ok(&wire::removals(&removed.map_err(|cause| error(key, cause))?))
 }

@@ -52,9 +52,10 @@ pub(crate) fn options(query: &Query) -> Result<LogOptions, Error> {
         stdout: query.flag("stdout"),
         stderr: query.flag("stderr"),
     };
-    match options.stdout || options.stderr {
-        true => Ok(options),
-        false => Err(Error::invalid("Bad parameters: you must choose at least one stream")),
+    if options.stdout || options.stderr {
+        Ok(options)
+    } else {
+        Err(Error::invalid("Bad parameters: you must choose at least one stream"))
     }
 }
 
@@ -74,7 +75,8 @@ impl Format {
     }
 
     pub(crate) fn line(self, output: &mut Vec<u8>, line: &LogLine) {
-        let (origin, details) = ((stream_of(line), line.timestamp), || line.details.clone());
+        let origin = (stream_of(line), line.timestamp);
+        let details = || line.details.clone();
         self.write(output, origin, details, &line.text, line.is_partial);
     }
 
@@ -203,7 +205,8 @@ mod tests {
 
     #[test]
     fn partial_lines_get_no_line_break() {
-        let (format, mut output) = (Format::new(&Query::default(), true), Vec::new());
+        let format = Format::new(&Query::default(), true);
+        let mut output = Vec::new();
         for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
             let origin = (Stream::Stdout, Timestamp(1));
             format.write(&mut output, origin, Labels::new, text.as_bytes(), is_partial);

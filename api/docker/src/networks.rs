@@ -86,7 +86,7 @@ fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEn
     for endpoint in endpoints {
         let address = |is_ipv4| {
             let mut addresses = endpoint.addresses.iter();
-            let address = addresses.find(|it| it.addr().is_ipv4() == is_ipv4);
+            let address = addresses.find(|address| address.addr().is_ipv4() == is_ipv4);
             address.map_or_else(String::new, ToString::to_string)
         };
         let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
@@ -129,7 +129,8 @@ fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error
 /// Finds the network in the path of a request, with the cluster if it was needed. The networks of this
 /// machine are also found without a quorum.
 async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<ControlApi>), Error> {
-    let (api, key) = (&request.api, canonical_key(request.key()));
+    let api = &request.api;
+    let key = canonical_key(request.key());
     // The cluster can have a network that the key names better, or as well.
     let known = all(api, request.unconfirmed_cluster().as_ref())?;
     let own = match find(&known, key, scope) {
@@ -187,8 +188,8 @@ pub(crate) async fn list(request: Request) -> Answer {
         Err(_) if !needs_cluster => None,
         cluster => cluster?,
     };
-    let filters = Checked::new(filters.as_slice(), filter::NETWORK);
-    let filters = filters.map_err(|error| Error::invalid(error.to_string()))?;
+    let filters = Checked::new(filters.as_slice(), filter::NETWORK)
+        .map_err(|error| Error::invalid(error.to_string()))?;
     let mut all = all(&request.api, cluster.as_ref())?;
     all.retain(|found| found.candidate().matches(&filters));
     for found in &mut all {
@@ -309,10 +310,11 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
 pub(crate) async fn disconnect(mut request: Request) -> Answer {
     let connection: Connection = request.json().await?;
     // A container of this machine also leaves a network of the cluster without a quorum.
-    let cluster = request.cluster_of_manager().await;
-    let cluster = cluster.unwrap_or_else(|_| request.unconfirmed_cluster());
+    let cluster =
+        request.cluster_of_manager().await.unwrap_or_else(|_| request.unconfirmed_cluster());
     let all = all(&request.api, cluster.as_ref())?;
-    let (networks, container) = (&request.api.machine.networks, &connection.container);
+    let networks = &request.api.machine.networks;
+    let container = &connection.container;
     match find(&all, request.key(), "") {
         Ok(found) => {
             let network = key_for_container(&all, found, &found.wire.name);

@@ -13,16 +13,17 @@ pub(crate) async fn list(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     let membership = filters.take("membership");
     if let Some(other) =
-        membership.iter().find(|it| !["accepted", "pending"].contains(&it.as_str()))
+        membership.iter().find(|value| !["accepted", "pending"].contains(&value.as_str()))
     {
         let text = format!("Invalid membership filter: '{other}'");
         return Err(crate::Error::internal(text));
     }
     let cluster = api.cluster()?;
     // Every stored node was accepted.
-    let nodes = match is_selected(&membership, |value| value == "accepted") {
-        true => api.list_nodes(filters.as_slice())?.nodes,
-        false => vec![],
+    let nodes = if is_selected(&membership, |value| value == "accepted") {
+        api.list_nodes(filters.as_slice())?.nodes
+    } else {
+        vec![]
     };
     let nodes = nodes.iter().map(|view| node(view, &cluster));
     ok(&nodes.collect::<Vec<_>>())

@@ -11,11 +11,11 @@ use crate::wire::plugin::FILTER_KEYS;
 use crate::{Error, credentials};
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let filters = request.query.filters()?;
-    let filters = filters.checked(FILTER_KEYS)?;
+    let given = request.query.filters()?;
+    let filters = given.checked(FILTER_KEYS)?;
     let mut plugins = request.api.machine.plugins.list();
     plugins.retain(|plugin| plugin.matches(&filters));
-    plugins.iter_mut().for_each(|it| redact(it, &request));
+    plugins.iter_mut().for_each(|plugin| redact(plugin, &request));
     ok(&plugins)
 }
 
@@ -37,7 +37,8 @@ fn redact(plugin: &mut Plugin, request: &Request) {
 }
 
 pub(crate) async fn privileges(request: Request) -> Answer {
-    let (plugins, remote) = (&request.api.machine.plugins, request.query.get("remote"));
+    let plugins = &request.api.machine.plugins;
+    let remote = request.query.get("remote");
     let credentials = credentials::of(&request.headers);
     ok(&plugins.privileges(remote, credentials.as_ref()).await?)
 }
@@ -72,7 +73,8 @@ pub(crate) async fn enable(request: Request) -> Answer {
 }
 
 pub(crate) async fn disable(request: Request) -> Answer {
-    let (plugins, force) = (&request.api.machine.plugins, request.query.flag("force"));
+    let plugins = &request.api.machine.plugins;
+    let force = request.query.flag("force");
     plugins.disable(request.key(), force).await?;
     Ok(empty(StatusCode::OK))
 }
@@ -85,7 +87,8 @@ pub(crate) async fn set(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    let (plugins, force) = (&request.api.machine.plugins, request.query.flag("force"));
+    let plugins = &request.api.machine.plugins;
+    let force = request.query.flag("force");
     plugins.remove(request.key(), force).await?;
     Ok(empty(StatusCode::OK))
 }

@@ -118,7 +118,7 @@ fn is_set(object: &Map<String, Value>, path: &str) -> bool {
         _ => false,
     };
     // The same field can appear in several cases.
-    let mut fields = object.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+    let mut fields = object.iter().filter(|entry| entry.0.eq_ignore_ascii_case(name));
     fields.any(|(_, value)| match (value, list) {
         (Value::Array(values), Some(_)) => values.iter().any(has_value),
         (_, Some(_)) => false,

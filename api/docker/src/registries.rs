@@ -27,12 +27,15 @@ const RESULTS_MAX: usize = 100;
 
 pub(crate) async fn pull(request: Request) -> Answer {
     let name = name::parse(request.query.get("fromImage"), request.query.get("tag"))?;
-    let (images, credentials) =
-        (request.api.machine.images.clone(), credentials::of(&request.headers));
+    let images = request.api.machine.images.clone();
+    let credentials = credentials::of(&request.headers);
     let mut names = vec![name.clone()];
     if name::is_repository(&name) {
-        let tags = images.registry().tags(&name, credentials.as_ref()).await;
-        let tags = tags.map_err(|it| error(&it))?;
+        let tags = images
+            .registry()
+            .tags(&name, credentials.as_ref())
+            .await
+            .map_err(|cause| error(&cause))?;
         // Some registries list digests too.
         let tagged = tags.iter().filter_map(|tag| name.clone().with_tag(tag).ok());
         names = tagged.collect();
@@ -44,9 +47,10 @@ pub(crate) async fn pull(request: Request) -> Answer {
             is_newer |=
                 Some(pull_one(&images, name, credentials.as_ref(), &progress).await?) != before;
         }
-        let status = match is_newer {
-            true => format!("Status: Downloaded newer image for {name}"),
-            false => format!("Status: Image is up to date for {name}"),
+        let status = if is_newer {
+            format!("Status: Downloaded newer image for {name}")
+        } else {
+            format!("Status: Image is up to date for {name}")
         };
         progress.send(json!({"status": status})).await;
         Ok(())
@@ -66,7 +70,9 @@ async fn pull_one(
         "id": name.digest().or(name.tag()),
     });
     let begun = Arc::new(Mutex::new(BTreeSet::new()));
-    let (layers, reporter, first) = (Arc::clone(&begun), progress.clone(), title.clone());
+    let layers = Arc::clone(&begun);
+    let reporter = progress.clone();
+    let first = title.clone();
     let on_progress = Arc::new(move |step| {
         let image::Progress::Unpacking { layer, bytes } = step else {
             return;
@@ -75,9 +81,10 @@ async fn pull_one(
         if layers.is_empty() {
             reporter.offer(first.clone());
         }
-        reporter.offer(match layers.insert(layer) {
-            true => of_layer(layer, "Pulling fs layer", &json!({})),
-            false => of_layer(layer, "Extracting", &json!({"current": bytes})),
+        reporter.offer(if layers.insert(layer) {
+            of_layer(layer, "Pulling fs layer", &json!({}))
+        } else {
+            of_layer(layer, "Extracting", &json!({"current": bytes}))
         });
     });
     let pulled = images.pull(name, credentials, on_progress).await?;
@@ -100,8 +107,8 @@ fn of_layer(layer: Digest, status: &str, detail: &Value) -> Value {
 
 pub(crate) async fn push(request: Request) -> Answer {
     let name = name::parse(request.key(), request.query.get("tag"))?;
-    let (images, credentials) =
-        (request.api.machine.images.clone(), credentials::of(&request.headers));
+    let images = request.api.machine.images.clone();
+    let credentials = credentials::of(&request.headers);
     let mut names = images.names_in(&name);
     names.retain(|known| name::is_repository(&name) || *known == name);
     for name in &names {
@@ -148,8 +155,10 @@ async fn push_one(
         }
     };
     let (pushed, ()) = tokio::join!(images.push(name, credentials, sender), reporting);
-    let (pushed, tag) = (pushed?, name.tag().unwrap_or_default());
-    let (digest, size) = (pushed.digest, pushed.size_bytes);
+    let pushed = pushed?;
+    let tag = name.tag().unwrap_or_default();
+    let digest = pushed.digest;
+    let size = pushed.size_bytes;
     let status = format!("{tag}: digest: {digest} size: {size}");
     progress.send(json!({"status": status})).await;
     let result = json!({"Tag": tag, "Digest": digest, "Size": size});
@@ -166,7 +175,7 @@ pub(crate) async fn login(mut request: Request) -> Answer {
         Error::new(StatusCode::UNAUTHORIZED, problem)
     })?;
     let checked = request.api.machine.images.registry().login(&server, &given).await;
-    let token = match &checked.map_err(|it| error(&it))? {
+    let token = match &checked.map_err(|cause| error(&cause))? {
         Credentials::IdentityToken { token, .. } => token.clone(),
         Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
     };
@@ -180,14 +189,13 @@ pub(crate) async fn describe(request: Request) -> Answer {
     let client = request.api.machine.images.registry().clone().with_single_attempt();
     let credentials = credentials::of(&request.headers);
     let describing = description(&client, &name, credentials.as_ref());
-    let described = tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await;
-    let described = described.map_err(|_| {
+    let described = tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await.map_err(|_| {
         let registry = name.domain();
         Error::internal(format!(
             "registry {registry} did not answer within {DESCRIPTION_TIMEOUT:?}"
         ))
     });
-    let failure = match described.and_then(|it| it.map_err(|it| error(&it))) {
+    let failure = match described.and_then(|result| result.map_err(|cause| error(&cause))) {
         Ok((descriptor, platforms)) => {
             return ok(&json!({"Descriptor": descriptor, "Platforms": platforms}));
         }
@@ -209,11 +217,13 @@ async fn description(
     let descriptor = client.resolve(name, credentials).await?;
     let bytes = client.manifest(name, &descriptor, credentials).await?;
     let platforms = match Document::parse(&bytes, &descriptor.media_type, &name.to_string())? {
-        Document::Index(index) => index.images().filter_map(|it| it.platform.clone()).collect(),
+        Document::Index(index) => {
+            index.images().filter_map(|image| image.platform.clone()).collect()
+        }
         Document::Manifest(manifest) => {
             let config = client.document(name, &manifest.config, credentials).await?;
             let platform = serde_json::from_slice::<PlatformFields>(&config).ok();
-            platform.filter(|it| !it.os.is_empty()).into_iter().collect()
+            platform.filter(|platform| !platform.os.is_empty()).into_iter().collect()
         }
     };
     Ok((descriptor, platforms))
@@ -242,20 +252,24 @@ pub(crate) async fn search(request: Request) -> Answer {
         _ if term.is_empty() => return Err(Error::field("term", "it must not be empty")),
         _ => ("docker.io", term),
     };
-    let (client, credentials) =
-        (request.api.machine.images.registry(), credentials::of(&request.headers));
-    let found = client.search(registry, text, limit, credentials.as_ref()).await;
-    let found = found.map_err(|it| error(&it))?.into_iter().filter(|it| {
-        !is_automated
-            && it.star_count >= stars_min
-            && is_official.is_none_or(|is| is == it.is_official)
-    });
-    let found = found.map(|it| {
-        json!({
-            "name": it.name, "description": it.description, "star_count": it.star_count,
-            "is_official": it.is_official, "is_automated": false,
+    let client = request.api.machine.images.registry();
+    let credentials = credentials::of(&request.headers);
+    let found = client
+        .search(registry, text, limit, credentials.as_ref())
+        .await
+        .map_err(|cause| error(&cause))?
+        .into_iter()
+        .filter(|hit| {
+            !is_automated
+                && hit.star_count >= stars_min
+                && is_official.is_none_or(|is| is == hit.is_official)
         })
-    });
+        .map(|hit| {
+            json!({
+                "name": hit.name, "description": hit.description, "star_count": hit.star_count,
+                "is_official": hit.is_official, "is_automated": false,
+            })
+        });
     ok(&found.collect::<Vec<_>>())
 }
 

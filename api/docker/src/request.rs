@@ -53,8 +53,7 @@ impl Request {
     /// # Errors
     /// Docker's texts if this machine is not a manager, or no quorum confirms its state.
     pub(crate) async fn cluster(&self) -> Result<ControlApi, Error> {
-        let cluster = self.api.daemon.started_cluster().await;
-        let cluster = cluster.ok_or_else(|| self.no_manager())?;
+        let cluster = self.api.daemon.started_cluster().await.ok_or_else(|| self.no_manager())?;
         // Docker's clients have no way to show that an answer is old.
         cluster.catch_up().await?;
         Ok(cluster.on_behalf_of(&self.origin, self.operation))
@@ -62,7 +61,8 @@ impl Request {
 
     /// Like [`Self::cluster`], but `None` on a machine that does not answer for a cluster.
     pub(crate) async fn cluster_of_manager(&self) -> Result<Option<ControlApi>, Error> {
-        let (daemon, node) = (&self.api.daemon, self.api.daemon.node());
+        let daemon = &self.api.daemon;
+        let node = self.api.daemon.node();
         let is_up = matches!(node.state, LocalState::Pending | LocalState::Active);
         if node.is_manager && is_up || daemon.cluster().is_some() {
             self.cluster().await.map(Some)
@@ -102,8 +102,7 @@ impl Request {
     /// Reads a body that is declared as JSON; an empty one is `null`.
     async fn document(&mut self) -> Result<Bytes, Error> {
         let body = Limited::new(&mut self.body, JSON_BYTES_MAX).collect();
-        let body = tokio::time::timeout(JSON_TIMEOUT, body).await;
-        let body = body.map_err(|_| {
+        let body = tokio::time::timeout(JSON_TIMEOUT, body).await.map_err(|_| {
             Error::new(StatusCode::REQUEST_TIMEOUT, "the request body did not arrive in time")
         })?;
         let body: Bytes = match body {

@@ -190,7 +190,8 @@ mod tests {
         for (index, route) in ROUTES.iter().enumerate() {
             let mut earlier = ROUTES[..index].iter();
             let path = route.path.replace("..}", "}");
-            let hidden = earlier.find(|it| it.method == route.method && it.params(&path).is_some());
+            let hidden = earlier
+                .find(|earlier| earlier.method == route.method && earlier.params(&path).is_some());
             assert!(hidden.is_none(), "{}", route.operation);
         }
     }

@@ -54,7 +54,8 @@ pub async fn serve<C>(
     let server =
         Arc::new(Server { api, policy, idle_max, unsupported: UnsupportedCalls::default() });
     let mut connections = std::pin::pin!(connections);
-    let (mut open, mut was_full) = (JoinSet::new(), false);
+    let mut open = JoinSet::new();
+    let mut was_full = false;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -91,9 +92,11 @@ impl Server {
         let peer = connection.connect_info();
         let unanswered = Unanswered::default();
         let connection = HalfClose::new(connection, unanswered.clone());
-        let (idle_max, (takeover, mut taken)) = (self.idle_max, mpsc::channel(1));
+        let idle_max = self.idle_max;
+        let (takeover, mut taken) = mpsc::channel(1);
         let service = service_fn(move |mut request: http::Request<Incoming>| {
-            let (server, unanswered) = (Arc::clone(&self), unanswered.clone());
+            let server = Arc::clone(&self);
+            let unanswered = unanswered.clone();
             let takeover = takeover.clone();
             request.extensions_mut().insert(peer.clone());
             unanswered.set(true);
@@ -179,8 +182,11 @@ impl Server {
                 return Err(Error::unsupported(reason));
             }
         };
-        let origin = request.extensions().get::<Origin>().copied();
-        let origin = origin.ok_or_else(|| Error::internal("the caller is unknown"))?;
+        let origin = request
+            .extensions()
+            .get::<Origin>()
+            .copied()
+            .ok_or_else(|| Error::internal("the caller is unknown"))?;
         let (mut head, body) = request.into_parts();
         let mut request = Request {
             operation: route.operation,
@@ -215,8 +221,10 @@ impl Server {
 fn head_bytes(request: &http::Request<Incoming>) -> usize {
     let target = request.uri().path_and_query();
     let line = request.method().as_str().len() + target.map_or(0, |target| target.as_str().len());
-    let headers = request.headers().iter();
-    let headers = headers.map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    let headers = request
+        .headers()
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
     line + "  HTTP/1.1\r\n\r\n".len() + headers.sum::<usize>()
 }
 
@@ -238,9 +246,8 @@ pub(crate) fn find(
 
 /// Points a client to the path without empty parts.
 fn redirected(uri: &Uri) -> Answer {
-    let parts = uri.path().split('/');
-    let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
-    let query = uri.query().map_or_else(String::new, |it| format!("?{it}"));
+    let parts: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
+    let query = uri.query().map_or_else(String::new, |query| format!("?{query}"));
     let clean = HeaderValue::try_from(format!("/{}{query}", parts.join("/")));
     let mut response = response::empty(StatusCode::MOVED_PERMANENTLY);
     if let Ok(clean) = clean {

@@ -22,9 +22,10 @@ pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
     let mut filters = request.query.filters()?;
     let runtimes = filters.take("runtime");
-    let services = match is_selected(&runtimes, |runtime| runtime == "container") {
-        true => api.list_services(filters.as_slice())?,
-        false => vec![],
+    let services = if is_selected(&runtimes, |runtime| runtime == "container") {
+        api.list_services(filters.as_slice())?
+    } else {
+        vec![]
     };
     let with_status = request.query.strict_flag("status")?;
     ok_list(services.iter().map(|view| cluster::service(view, with_status)))

@@ -66,7 +66,9 @@ impl Containers {
 
 impl Slot {
     pub(crate) fn spawn(self, session: impl Future<Output = ()> + Send + 'static) {
-        let (permit, stop, session) = (self.permit, self.stop, Box::pin(session));
+        let permit = self.permit;
+        let stop = self.stop;
+        let session = Box::pin(session);
         self.sessions.spawn(async move {
             // The panic hook logs a panic, which only concerns this client.
             stop.run_until_cancelled(caught(session)).await;

@@ -39,7 +39,7 @@ pub(crate) async fn join(mut request: Request) -> Answer {
     let availability = availability_or_default(&join.availability)?;
     let daemon = &request.api.daemon;
     let mut result = Err(Error::invalid("at least 1 RemoteAddr is required to join"));
-    for remote_addr in join.remote_addrs.into_iter().filter(|it| !it.is_empty()) {
+    for remote_addr in join.remote_addrs.into_iter().filter(|addr| !addr.is_empty()) {
         let attempt = Join {
             remote_addr,
             token: join.join_token.clone(),

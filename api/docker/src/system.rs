@@ -159,7 +159,8 @@ async fn counts(request: &Request) -> Info {
         let all = containers.iter();
         all.filter(|container| states.contains(&container.state)).count()
     };
-    let (running, paused) = (count(&[State::Running, State::Restarting]), count(&[State::Paused]));
+    let running = count(&[State::Running, State::Restarting]);
+    let paused = count(&[State::Paused]);
     Info {
         containers: containers.len(),
         containers_running: running,

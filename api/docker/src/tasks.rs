@@ -17,20 +17,25 @@ use crate::wire::task::Networks;
 pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
     let mut filters = request.query.filters()?;
-    let (services, nodes) = (filters.take("service"), filters.take("node"));
+    let services = filters.take("service");
+    let nodes = filters.take("node");
     let runtimes = filters.take("runtime");
     let is_current = filters.take_flag("_up-to-date")?;
-    let labels =
-        filters.take("label").into_iter().map(|value| Filter { key: "label".to_owned(), value });
-    let labels: Vec<Filter> = labels.collect();
-    let mut tasks = match is_selected(&runtimes, |runtime| runtime == "container") {
-        true => api.list_tasks(&services, &nodes, filters.as_slice())?,
-        false => vec![],
+    let labels: Vec<Filter> = filters
+        .take("label")
+        .into_iter()
+        .map(|value| Filter { key: "label".to_owned(), value })
+        .collect();
+    let mut tasks = if is_selected(&runtimes, |runtime| runtime == "container") {
+        api.list_tasks(&services, &nodes, filters.as_slice())?
+    } else {
+        vec![]
     };
     if !labels.is_empty() {
         // The labels are those of the services.
         let services = api.list_services(&labels)?;
-        let selected: BTreeSet<ServiceId> = services.iter().map(|it| it.service.id).collect();
+        let selected: BTreeSet<ServiceId> =
+            services.iter().map(|service| service.service.id).collect();
         tasks.retain(|task| selected.contains(&task.service_id));
     }
     if let Some(wanted) = is_current {
@@ -50,13 +55,15 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 /// The networks of these tasks.
 fn networks(api: &ControlApi, tasks: &[Arc<types::Task>]) -> Result<Networks, Error> {
     let attachments = tasks.iter().flat_map(|task| task.attachments.iter());
-    let used: BTreeSet<_> = attachments.map(|it| it.network).collect();
+    let used: BTreeSet<_> = attachments.map(|attachment| attachment.network).collect();
     if used.is_empty() {
         return Ok(Networks::new());
     }
     let networks = api.list_networks(&[])?;
-    let stored = networks.iter().filter(|view| !view.predefined);
-    let stored = stored.filter(|view| used.contains(&view.network.id));
+    let stored = networks
+        .iter()
+        .filter(|view| !view.predefined)
+        .filter(|view| used.contains(&view.network.id));
     let networks = stored.map(|view| (view.network.id, Arc::new((&*view.network).into())));
     Ok(networks.collect())
 }

@@ -100,7 +100,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_complete_uploads_end() {
-        let chunks = [Ok("a"), Ok(""), Ok("b"), Err("reset")].map(|it| it.map(Bytes::from));
+        let chunks = [Ok("a"), Ok(""), Ok("b"), Err("reset")].map(|chunk| chunk.map(Bytes::from));
         for (count, expected) in [(3, Ok("ab".to_owned())), (4, Err("reset".to_owned()))] {
             let chunks = stream::iter(chunks.clone()).take(count);
             let read = receive(chunks, |upload| on_thread(|| read_all(upload)));

@@ -15,10 +15,10 @@ pub(crate) const NO_CLUSTER_VOLUMES: &str = "there are no cluster volumes: use a
 pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUMES)];
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let filters = request.query.filters()?;
-    let filters = filters.checked(selection::volume::KEYS)?;
-    let volumes = request.api.machine.volumes.select(&filters).await;
-    let volumes: Vec<Volume> = volumes.into_iter().map(described).collect();
+    let given = request.query.filters()?;
+    let filters = given.checked(selection::volume::KEYS)?;
+    let volumes: Vec<Volume> =
+        request.api.machine.volumes.select(&filters).await.into_iter().map(described).collect();
     ok(&json!({"Volumes": volumes, "Warnings": null}))
 }
 
@@ -45,8 +45,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
-    let all = filters.take_flag("all")?;
-    let all = all.unwrap_or(request.version < Version(42));
+    let all = filters.take_flag("all")?.unwrap_or(request.version < Version(42));
     let filters = filters.checked(selection::volume::PRUNE_KEYS)?;
     let volumes = &request.api.machine.volumes;
     let (removed, bytes) = volumes.prune(volumes.unused(all, &filters).await).await?;

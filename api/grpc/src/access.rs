@@ -105,8 +105,7 @@ pub(crate) async fn list_registries(
     api: &ControlApi,
     _: wire::ListRegistriesRequest,
 ) -> Result<wire::ListRegistriesResponse, Error> {
-    let registries = api.list_registries()?.into_iter();
-    let registries = registries.map(|view| wire::Registry {
+    let registries = api.list_registries()?.into_iter().map(|view| wire::Registry {
         registry: view.registry,
         username: view.username,
         updated_at: view.updated_at.0,

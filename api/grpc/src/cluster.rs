@@ -20,8 +20,7 @@ pub(crate) async fn update(
     api: &ControlApi,
     request: wire::UpdateClusterRequest,
 ) -> Result<wire::UpdateClusterResponse, Error> {
-    let spec = request.spec.map(ClusterSpec::try_from).transpose();
-    let mut spec = spec.map_err(malformed)?;
+    let mut spec = request.spec.map(ClusterSpec::try_from).transpose().map_err(malformed)?;
     if let Some(spec) = spec.as_mut().filter(|_| !request.replace_trusted_keys) {
         spec.trusted_keys = api.cluster()?.spec.trusted_keys;
     }
@@ -50,7 +49,7 @@ pub(crate) async fn rotate_root(
         api.skip_unreachable().await?
     } else {
         let external_cas = request.external_cas.into_iter().map(TryInto::try_into);
-        let expiry = Some(request.node_cert_expiry).filter(|it| *it != 0);
+        let expiry = Some(request.node_cert_expiry).filter(|expiry| *expiry != 0);
         let rotation = RotateRoot {
             cert_pem: request.ca_cert_pem,
             key_pem: request.ca_key_pem,
@@ -77,8 +76,8 @@ fn view(view: &ClusterView) -> wire::ClusterView {
         timeout_factor: view.timeout_factor,
         root_rotation: view.root_rotation.as_ref().map(rotation),
         trust_root_digest: view.trust_root_digest.clone(),
-        issuer_subject: issuer.map(|it| it.subject.clone()).unwrap_or_default(),
-        issuer_public_key: issuer.map(|it| it.public_key.clone()).unwrap_or_default(),
+        issuer_subject: issuer.map(|issuer| issuer.subject.clone()).unwrap_or_default(),
+        issuer_public_key: issuer.map(|issuer| issuer.public_key.clone()).unwrap_or_default(),
     }
 }
 

@@ -50,12 +50,12 @@ pub(crate) async fn update_secret(
         version: version(request.version),
         spec: object("spec", request.spec)?,
         data: request.sealed,
-        services: request.services.map(|it| it.keys),
+        services: request.services.map(|selection| selection.keys),
     };
     let changed = api.update_secret(update).await?;
     Ok(wire::UpdateSecretResponse {
         secret: Some((&*changed.content).into()),
-        services: changed.services.iter().map(|it| (&**it).into()).collect(),
+        services: changed.services.iter().map(|service| (&**service).into()).collect(),
     })
 }
 
@@ -104,12 +104,12 @@ pub(crate) async fn update_config(
         version: version(request.version),
         spec: object("spec", request.spec)?,
         data: request.data,
-        services: request.services.map(|it| it.keys),
+        services: request.services.map(|selection| selection.keys),
     };
     let changed = api.update_config(update).await?;
     Ok(wire::UpdateConfigResponse {
         config: Some((&*changed.content).into()),
-        services: changed.services.iter().map(|it| (&**it).into()).collect(),
+        services: changed.services.iter().map(|service| (&**service).into()).collect(),
     })
 }
 

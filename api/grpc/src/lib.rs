@@ -64,10 +64,7 @@ impl ControlService {
 
 /// Brings the state up to date, unless the caller accepts an old one.
 async fn catch_up(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirmed> {
-    match metadata.contains_key(proto::STALE_KEY) {
-        true => None,
-        false => api.catch_up().await.err(),
-    }
+    if metadata.contains_key(proto::STALE_KEY) { None } else { api.catch_up().await.err() }
 }
 
 /// Tells the caller the age of a state that no quorum has confirmed.
@@ -97,7 +94,7 @@ fn method(message: &'static str) -> &'static str {
 fn span<T>(request: &Request<T>, message: &'static str) -> Span {
     let header = request.metadata().get(trace::HEADER);
     let name = || format!("{SERVICE_NAME}/{}", method(message));
-    Span::response(name, header.and_then(|it| it.to_str().ok()))
+    Span::response(name, header.and_then(|header| header.to_str().ok()))
 }
 
 /// Implements [`Control`] with one function for each RPC.
@@ -134,7 +131,7 @@ macro_rules! control_service {
                     let api = self.api(&request, stringify!($query));
                     let unconfirmed = catch_up(&api, request.metadata()).await;
                     let messages = $source(&api, request.into_inner()).await;
-                    let messages = messages.map(|all| all.map(|it| it.map_err(status::of)).boxed());
+                    let messages = messages.map(|all| all.map(|result| result.map_err(status::of)).boxed());
                     respond(messages.map_err(status::of), unconfirmed)
                 }
             )*

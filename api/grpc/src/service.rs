@@ -16,8 +16,7 @@ pub(crate) async fn create(
     request: wire::CreateServiceRequest,
 ) -> Result<wire::CreateServiceResponse, Error> {
     let spec = object("spec", request.spec)?;
-    let created = api.create_service_with(spec, image_options(request.image));
-    let created = created.await?;
+    let created = api.create_service_with(spec, image_options(request.image)).await?;
     Ok(wire::CreateServiceResponse {
         service: Some((&*created.service).into()),
         warnings: created.warnings,
@@ -68,7 +67,7 @@ pub(crate) async fn promote(
         wire::promote_request::Of::Service(key) => api.promote_service(&key, request.all).await?,
         wire::promote_request::Of::Stack(name) => api.promote_stack(&name, request.all).await?,
     };
-    let services = services.iter().map(|it| (&**it).into()).collect();
+    let services = services.iter().map(|service| (&**service).into()).collect();
     Ok(wire::PromoteResponse { services })
 }
 
@@ -92,11 +91,11 @@ pub(crate) async fn rebalance(
     request: wire::RebalanceRequest,
 ) -> Result<wire::RebalanceResponse, Error> {
     let plan = api.rebalance(request.keys, request.dry_run).await?;
-    let moves = plan.moves.into_iter().map(|it| wire::PlannedMove {
-        service: it.service,
-        slot: it.slot,
-        from: it.from,
-        to: it.to,
+    let moves = plan.moves.into_iter().map(|planned| wire::PlannedMove {
+        service: planned.service,
+        slot: planned.slot,
+        from: planned.from,
+        to: planned.to,
     });
     Ok(wire::RebalanceResponse { moves: moves.collect(), skipped: plan.skipped })
 }

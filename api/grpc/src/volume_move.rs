@@ -7,7 +7,8 @@ pub(crate) async fn start(
     api: &ControlApi,
     request: wire::MoveVolumeRequest,
 ) -> Result<wire::MoveVolumeResponse, Error> {
-    let (volume, from) = (&request.volume, &request.from);
+    let volume = &request.volume;
+    let from = &request.from;
     let id = if request.cancel {
         api.cancel_volume_move(volume, from).await?
     } else {

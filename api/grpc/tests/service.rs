@@ -142,8 +142,15 @@ async fn service_is_created_watched_updated_and_removed() {
         image: None,
     };
     client.update_service(update.clone()).await.unwrap();
-    let second = tokio::time::timeout(Duration::from_secs(10), watch.message()).await.unwrap();
-    let second = second.unwrap().unwrap().service.unwrap().service.unwrap();
+    let second = tokio::time::timeout(Duration::from_secs(10), watch.message())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap()
+        .service
+        .unwrap()
+        .service
+        .unwrap();
     assert_eq!(types::Service::try_from(second).unwrap().spec, changed);
 
     let stale = client.update_service(update).await.unwrap_err();
@@ -228,8 +235,14 @@ async fn earlier_clients_do_not_remove_trusted_keys() {
     let created = server.proposer.propose(vec![Action::Create(cluster.into())]);
     created.await.unwrap();
     for (replace_trusted_keys, remaining) in [(false, 1), (true, 0)] {
-        let read = server.client.get_cluster(wire::GetClusterRequest {}).await;
-        let read = read.unwrap().into_inner().cluster.unwrap();
+        let read = server
+            .client
+            .get_cluster(wire::GetClusterRequest {})
+            .await
+            .unwrap()
+            .into_inner()
+            .cluster
+            .unwrap();
         let request = wire::UpdateClusterRequest {
             version: read.meta.unwrap().version,
             spec: Some((&types::ClusterSpec::default()).into()),

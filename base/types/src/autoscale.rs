@@ -31,7 +31,11 @@ impl Autoscale {
     pub fn parse(text: &str) -> Result<Self, String> {
         const FORM: &str = "it must have max and cpu or rps, and can have min and cooldown, each once, such as \
                             min=2,max=20,cpu=0.5,cooldown=5m";
-        let (mut min, mut max, mut cpu, mut rps, mut cooldown) = (None, None, None, None, None);
+        let mut min = None;
+        let mut max = None;
+        let mut cpu = None;
+        let mut rps = None;
+        let mut cooldown = None;
         for option in text.split(',') {
             let (key, value) = option.split_once('=').ok_or(FORM)?;
             let known = match key.trim() {
@@ -55,7 +59,7 @@ impl Autoscale {
         cpu.or(rps).ok_or(FORM)?;
         let target = |text: Option<&str>| match text {
             None => Some(0),
-            Some(text) => cpus::nano_cpus(text).ok().filter(|it| *it >= TARGET_MIN),
+            Some(text) => cpus::nano_cpus(text).ok().filter(|cpus| *cpus >= TARGET_MIN),
         };
         Ok(Self {
             min,

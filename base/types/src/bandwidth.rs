@@ -34,12 +34,13 @@ impl Bandwidth {
     /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of another one,
     /// or of the node.
     pub fn check(labels: &Labels, shares_network: bool) -> Result<(), String> {
-        match Self::of(labels)?.is_limited() && shares_network {
-            true => Err(format!(
+        if Self::of(labels)?.is_limited() && shares_network {
+            Err(format!(
                 "{RECEIVE_LABEL} and {SEND_LABEL} only limit a container's own interfaces: remove the \
                  limit, or use another network"
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -81,7 +81,8 @@ impl FromStr for Condition {
             .into_iter()
             .find_map(|(operator, sign)| Some((operator, text.split_once(sign)?)))
             .ok_or_else(|| ConstraintError::Operator { constraint: constraint() })?;
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         if !is_key(key) {
             return Err(ConstraintError::Key { constraint: constraint(), key: key.to_owned() });
         }

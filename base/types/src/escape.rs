@@ -100,7 +100,7 @@ mod tests {
     fn printable_text_is_unchanged() {
         for plain in ["", "web.1", "Grüße, 世界 🦀", "C:\\new", "שלום"] {
             for escaped in [text(plain), line(plain), value(plain), colored_line(plain)] {
-                assert!(matches!(escaped, Cow::Borrowed(it) if it == plain), "{plain}");
+                assert!(matches!(escaped, Cow::Borrowed(same) if same == plain), "{plain}");
             }
         }
     }

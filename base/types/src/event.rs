@@ -101,8 +101,7 @@ impl Event {
 
     /// Approximate size in memory and in messages.
     pub fn bytes(&self) -> usize {
-        let attributes = self.attributes.iter();
-        let attributes = attributes.map(|(name, value)| name.len() + value.len());
+        let attributes = self.attributes.iter().map(|(name, value)| name.len() + value.len());
         EVENT_BYTES + self.id.len() + self.action.len() + attributes.sum::<usize>()
     }
 

@@ -103,7 +103,7 @@ pub const CONTAINER_REQUESTS_LEVEL: u32 = 3;
 #[must_use]
 pub fn supports(node: &Node, level: u32) -> bool {
     let reported = node.description.as_ref();
-    level <= 1 || reported.is_some_and(|it| it.feature_level >= level)
+    level <= 1 || reported.is_some_and(|description| description.feature_level >= level)
 }
 
 /// A manager that does not support this level or has not reported its own one yet.
@@ -199,7 +199,8 @@ fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
 }
 
 fn has_only_first_options(spec: &TaskSpec) -> bool {
-    let (container, resources) = (&spec.container, &spec.resources);
+    let container = &spec.container;
+    let resources = &spec.resources;
     let first = ContainerSpec {
         init: false,
         tty: false,
@@ -272,42 +273,42 @@ mod tests {
             || Mount { source: "/srv".to_owned(), target: "/data".into(), ..Mount::default() };
         let edits: [(&str, u32, Edit); 14] = [
             ("nothing", 1, |_, _| {}),
-            ("bind mount", 1, |it, bind| it.container.mounts.push(bind)),
-            ("limits", 1, |it, _| it.resources.limits.pids = 5),
-            ("no new privileges", 1, |it, _| {
-                it.container.privileges.no_new_privileges = true;
+            ("bind mount", 1, |task, bind| task.container.mounts.push(bind)),
+            ("limits", 1, |task, _| task.resources.limits.pids = 5),
+            ("no new privileges", 1, |task, _| {
+                task.container.privileges.no_new_privileges = true;
             }),
-            ("volume", 2, |it, bind| {
+            ("volume", 2, |task, bind| {
                 let kind = MountKind::Volume;
-                it.container.mounts.push(Mount { kind, ..bind });
+                task.container.mounts.push(Mount { kind, ..bind });
             }),
-            ("created source", 2, |it, bind| {
+            ("created source", 2, |task, bind| {
                 let bind_options =
                     BindOptions { create_mountpoint: true, ..BindOptions::default() };
-                it.container.mounts.push(Mount { bind: bind_options, ..bind });
+                task.container.mounts.push(Mount { bind: bind_options, ..bind });
             }),
-            ("AppArmor", 2, |it, _| {
-                it.container.privileges.apparmor.mode = AppArmorMode::Disabled;
+            ("AppArmor", 2, |task, _| {
+                task.container.privileges.apparmor.mode = AppArmorMode::Disabled;
             }),
-            ("AppArmor profile", 8, |it, _| {
-                it.container.privileges.apparmor.profile = "own".to_owned();
+            ("AppArmor profile", 8, |task, _| {
+                task.container.privileges.apparmor.profile = "own".to_owned();
             }),
-            ("bandwidth", 8, |it, _| {
+            ("bandwidth", 8, |task, _| {
                 let label = crate::bandwidth::SEND_LABEL.to_owned();
-                it.container.labels.insert(label, "1m".to_owned());
+                task.container.labels.insert(label, "1m".to_owned());
             }),
-            ("SELinux", 2, |it, _| {
-                it.container.privileges.selinux.disable = true;
+            ("SELinux", 2, |task, _| {
+                task.container.privileges.selinux.disable = true;
             }),
-            ("log driver", 2, |it, _| it.log_driver = Some(LogDriver::default())),
-            ("swap", 2, |it, _| it.resources.swap_bytes = Some(0)),
-            ("label of the service", 3, |it, _| {
-                it.container.env = vec!["A={{.Service.Labels.tier}}".to_owned()];
+            ("log driver", 2, |task, _| task.log_driver = Some(LogDriver::default())),
+            ("swap", 2, |task, _| task.resources.swap_bytes = Some(0)),
+            ("label of the service", 3, |task, _| {
+                task.container.env = vec!["A={{.Service.Labels.tier}}".to_owned()];
             }),
-            ("host gateway", 3, |it, _| {
+            ("host gateway", 3, |task, _| {
                 let name = "node".to_owned();
                 let address = HostAddress::HostGateway;
-                it.container.hosts.push(HostAlias { address, name });
+                task.container.hosts.push(HostAlias { address, name });
             }),
         ];
         for (name, level, edit) in edits {

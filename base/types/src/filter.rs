@@ -84,7 +84,7 @@ impl<'a> Filters<'a> {
             }
             let fixed = VALUES.iter().find(|(fixed, _)| fixed == key);
             if let Some((_, values)) = fixed
-                && !values.iter().any(|it| it.eq_ignore_ascii_case(value))
+                && !values.iter().any(|known| known.eq_ignore_ascii_case(value))
             {
                 return Err(invalid(format!("{key}={value}"), "values", values));
             }

@@ -110,7 +110,7 @@ impl Firewall {
     pub fn command(self, ports: &[impl AsRef<str>], source: Option<&str>) -> String {
         let is_ipv6 = source.is_some_and(|source| source.contains(':'));
         let (family, iptables) = if is_ipv6 { ("ipv6", "ip6tables") } else { ("ipv4", "iptables") };
-        let ports = ports.iter().filter_map(|it| it.as_ref().split_once('/'));
+        let ports = ports.iter().filter_map(|port| port.as_ref().split_once('/'));
         let open = |(port, protocol)| match (self, source) {
             (Self::Ufw, None) => format!("ufw allow {port}/{protocol}"),
             (Self::Ufw, Some(source)) => {
@@ -122,7 +122,7 @@ impl Firewall {
                  port port={port} protocol={protocol} accept'"
             ),
             (Self::Iptables, _) => {
-                let from = source.map(|it| format!(" -s {it}")).unwrap_or_default();
+                let from = source.map(|source| format!(" -s {source}")).unwrap_or_default();
                 format!("{iptables} -I INPUT{from} -p {protocol} --dport {port} -j ACCEPT")
             }
         };

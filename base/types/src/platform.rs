@@ -147,7 +147,8 @@ mod tests {
         ] {
             let own = platform(own);
             let (runs, others) = images.split_once(" - ").unwrap();
-            let fits: Vec<_> = runs.split(' ').map(|it| own.fit(&platform(it)).unwrap()).collect();
+            let fits: Vec<_> =
+                runs.split(' ').map(|name| own.fit(&platform(name)).unwrap()).collect();
             assert!(fits.is_sorted_by(|a, b| a > b), "{own}: {fits:?}");
             for other in others.split(' ') {
                 assert!(!own.can_run(&platform(other)), "{own} {other}");

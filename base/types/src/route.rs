@@ -78,7 +78,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.trim_matches('-') == label
-            && label.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-')
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
     let mut labels = host.strip_prefix("*.").unwrap_or(&host).split('.');
     if host.len() > HOST_BYTES_MAX || !labels.all(is_label) {
@@ -88,7 +88,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
     let path = path.strip_suffix('/').unwrap_or(path);
     let is_segment = |segment: &str| {
         !matches!(segment, "" | "." | "..")
-            && segment.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._~".contains(&it))
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
     };
     if path.len() > PATH_BYTES_MAX || !path.split('/').skip(1).all(is_segment) {
         return Err(format!(
@@ -138,8 +138,9 @@ impl Route {
             ("tls", "auto") => self.tls = Tls::Auto,
             ("tls", "off") => self.tls = Tls::Off,
             ("tls", _) => {
-                let is_name =
-                    |name: &&str| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
+                let is_name = |name: &&str| {
+                    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic())
+                };
                 let name = value.strip_prefix("secret:").filter(is_name);
                 self.tls =
                     Tls::Secret(name.ok_or("tls must be auto, off or secret:NAME")?.to_owned());

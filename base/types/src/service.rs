@@ -103,7 +103,8 @@ impl Service {
     /// The number of the present step of its open trial, from 1, and that of the last step.
     #[must_use]
     pub fn trial_step(&self) -> Option<(usize, usize)> {
-        let (trial, last) = (self.open_trial()?, self.spec.update_steps().len());
+        let trial = self.open_trial()?;
+        let last = self.spec.update_steps().len();
         Some(((usize::from(trial.passed_steps) + 1).min(last), last))
     }
 

@@ -112,10 +112,7 @@ impl Task {
 
     /// Name of the container, as in Docker.
     pub fn container_name(&self) -> String {
-        match self.is_local() {
-            true => self.name(),
-            false => format!("{}.{}", self.name(), self.id),
-        }
+        if self.is_local() { self.name() } else { format!("{}.{}", self.name(), self.id) }
     }
 
     /// True if the orchestrator wants it to run now or later.
@@ -269,19 +266,19 @@ impl TaskSpec {
         let options = self.log_driver.iter().map(|driver| &driver.options);
         let tag =
             options.filter_map(|options| Some(("LogDriver.Options.tag", &**options.get("tag")?)));
-        let single = hostname.chain(tag);
-        let single = single.filter(|(_, text)| text.contains("{{"));
-        let single = single.map(|(field, text)| (field.to_owned(), text));
-        let env = container.env.iter().enumerate();
-        let env = env.filter_map(|(index, variable)| {
+        let single = hostname
+            .chain(tag)
+            .filter(|(_, text)| text.contains("{{"))
+            .map(|(field, text)| (field.to_owned(), text));
+        let env = container.env.iter().enumerate().filter_map(|(index, variable)| {
             let (_, value) = variable.split_once('=')?;
             let field = || (format!("ContainerSpec.Env[{index}]"), value);
             value.contains("{{").then(field)
         });
-        let mounts = container.mounts.iter().enumerate();
-        let mounts = mounts.flat_map(|(index, mount)| {
-            let texts = [("Source", &*mount.source), ("Target", &*mount.target)];
-            let texts = texts.into_iter().filter(|(_, text)| text.contains("{{"));
+        let mounts = container.mounts.iter().enumerate().flat_map(|(index, mount)| {
+            let texts = [("Source", &*mount.source), ("Target", &*mount.target)]
+                .into_iter()
+                .filter(|(_, text)| text.contains("{{"));
             texts.map(move |(name, text)| (format!("ContainerSpec.Mounts[{index}].{name}"), text))
         });
         single.chain(env).chain(mounts)

@@ -140,12 +140,14 @@ mod tests {
             ("0", Err(r#""0" matches 4 tasks: select one of api.1, db.1, web.1, web.2"#)),
         ] {
             let references: Vec<&Task> = tasks.iter().collect();
-            let selected = select(&references, key);
-            let selected = selected.map(|found| {
-                let position = |it: Selected<'_>| tasks.iter().position(|task| task == it.task);
-                found.map(|it| (position(it).unwrap(), it.is_exact))
-            });
-            let selected = selected.map_err(|error| error.to_string());
+            let selected = select(&references, key)
+                .map(|found| {
+                    let position = |selected: Selected<'_>| {
+                        tasks.iter().position(|task| task == selected.task)
+                    };
+                    found.map(|selected| (position(selected).unwrap(), selected.is_exact))
+                })
+                .map_err(|error| error.to_string());
             assert_eq!(selected, expected.map_err(str::to_owned), "{key}");
         }
     }

@@ -34,10 +34,7 @@ impl<T: Value> Text<T> {
 
     /// Like [`Self::value`], but `None` for an empty text, which selects a default.
     pub fn optional(&self) -> Result<Option<&T>, &T::Err> {
-        match self.is_empty() {
-            true => Ok(None),
-            false => self.value().map(Some),
-        }
+        if self.is_empty() { Ok(None) } else { self.value().map(Some) }
     }
 }
 

@@ -19,7 +19,8 @@ impl TraceContext {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         let parse = || {
             let (trace_id, span_id) = bytes.split_at_checked(16)?;
-            let (trace_id, span_id) = (trace_id.try_into().ok()?, span_id.try_into().ok()?);
+            let trace_id = trace_id.try_into().ok()?;
+            let span_id = span_id.try_into().ok()?;
             (trace_id != [0; 16] && span_id != [0; 8]).then_some(Self { trace_id, span_id })
         };
         parse().ok_or_else(|| "not the IDs of a trace and a span".to_owned())

@@ -45,8 +45,10 @@ fn step(text: &str) -> Result<Step, String> {
     let share = share.filter(|share| *share <= 100).ok_or(
         "each step must be a whole percentage from 0% to 100% with an optional duration, such as 5%:10m,50% or shadow-20%",
     )?;
-    let duration = time.map(duration::parse).transpose();
-    let duration = duration.map_err(|problem| format!("duration of step {share}%: {problem}"))?;
+    let duration = time
+        .map(duration::parse)
+        .transpose()
+        .map_err(|problem| format!("duration of step {share}%: {problem}"))?;
     let (share, shadow) = if shadow.is_some() { (0, share) } else { (share, 0) };
     Ok(Step { share, shadow, duration })
 }

@@ -81,8 +81,9 @@ impl FromStr for Scope {
             return Ok(Self::All);
         }
         // With two more components, the name gets no default namespace.
-        let below = format!("{text}/x/x").parse::<Reference>();
-        let below = below.map_err(|_| InvalidScope(text.to_owned()))?;
+        let below = format!("{text}/x/x")
+            .parse::<Reference>()
+            .map_err(|_| InvalidScope(text.to_owned()))?;
         let registry = below.domain().to_owned();
         Ok(match below.path().strip_suffix("/x/x") {
             Some(path) => {

@@ -116,9 +116,10 @@ impl DriverConfig {
     pub fn check(&self) -> Result<(), String> {
         const KNOWN: [&str; 3] = ["type", "o", "device"];
         if !self.is_local() {
-            return match is_valid_volume_name(&self.name) || plugin_name(&self.name).is_some() {
-                true => Ok(()),
-                false => Err(format!("{:?} is not a valid driver name", self.name)),
+            return if is_valid_volume_name(&self.name) || plugin_name(&self.name).is_some() {
+                Ok(())
+            } else {
+                Err(format!("{:?} is not a valid driver name", self.name))
             };
         }
         if let Some(unknown) = self.options.keys().find(|key| !KNOWN.contains(&key.as_str())) {

@@ -52,10 +52,7 @@ pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachmen
             named.collect()
         }
     };
-    match attachments.is_empty() {
-        true => vec![default()],
-        false => attachments,
-    }
+    if attachments.is_empty() { vec![default()] } else { attachments }
 }
 
 fn attachment(name: &str, item: &Item) -> Attachment {

@@ -47,7 +47,7 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
     };
     let mut services = Vec::new();
     let mut flags = flags(&mut fields, &mut services);
-    let dockerfile = fields.get("dockerfile_inline").and_then(|it| it.text());
+    let dockerfile = fields.get("dockerfile_inline").and_then(|field| field.text());
     if let Some(file) = fields.get("dockerfile") {
         if dockerfile.is_some() {
             file.error("it cannot be combined with \"dockerfile_inline\"");
@@ -104,7 +104,7 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
             }
         }
     }
-    for (name, item) in fields.get("ulimits").map_or_else(Vec::new, |it| it.entries()) {
+    for (name, item) in fields.get("ulimits").map_or_else(Vec::new, |field| field.entries()) {
         let limit =
             |key| item.node.text().or_else(|| item.node.get(key)?.text()).unwrap_or_default();
         add("ulimit", format!("{name}={}:{}", limit("soft"), limit("hard")));
@@ -120,8 +120,9 @@ fn is_url(text: &str) -> bool {
 
 /// A URL, or the absolute path for one in a file.
 fn place(item: &Item, text: &str) -> String {
-    match is_url(text) {
-        true => text.to_owned(),
-        false => item.context.resolve(&item.node.position.file, text).display().to_string(),
+    if is_url(text) {
+        text.to_owned()
+    } else {
+        item.context.resolve(&item.node.position.file, text).display().to_string()
     }
 }

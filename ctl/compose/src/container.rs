@@ -98,10 +98,7 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
     // A later file disables the test of an earlier one.
     let is_disabled = fields.flag("disable").unwrap_or_default();
     let check = Healthcheck {
-        test: match is_disabled {
-            true => vec!["NONE".to_owned()],
-            false => test.unwrap_or_default(),
-        },
+        test: if is_disabled { vec!["NONE".to_owned()] } else { test.unwrap_or_default() },
         interval: fields.duration("interval").unwrap_or_default(),
         timeout: fields.duration("timeout").unwrap_or_default(),
         start_period: fields.duration("start_period").unwrap_or_default(),
@@ -146,7 +143,7 @@ pub(crate) fn gpus(item: &Item) -> Vec<Device> {
     };
     fields.choice("driver", &["nvidia"]);
     let capabilities = fields.texts("capabilities");
-    if !capabilities.is_empty() && !capabilities.iter().any(|it| it == "gpu") {
+    if !capabilities.is_empty() && !capabilities.iter().any(|capability| capability == "gpu") {
         item.error("only GPUs can be requested by capability: use \"devices\" for other devices");
     }
     let ids = fields.texts("device_ids");
@@ -163,30 +160,32 @@ pub(crate) fn gpus(item: &Item) -> Vec<Device> {
 
 fn ulimits(fields: &mut Fields) -> Vec<Ulimit> {
     let entries = fields.get("ulimits").map_or_else(Vec::new, |item| item.entries());
-    let limits = entries.into_iter().filter_map(|(name, item)| {
-        let (soft, hard) = match item.node.map() {
-            None => {
-                let both = item.parse(str::parse::<i64>)?;
-                (both, both)
+    let mut limits: Vec<Ulimit> = entries
+        .into_iter()
+        .filter_map(|(name, item)| {
+            let (soft, hard) = match item.node.map() {
+                None => {
+                    let both = item.parse(str::parse::<i64>)?;
+                    (both, both)
+                }
+                Some(_) => {
+                    let mut fields = item.fields()?;
+                    let [soft, hard] =
+                        ["soft", "hard"].map(|key| fields.required(key)?.parse(str::parse::<i64>));
+                    fields.finish();
+                    (soft?, hard?)
+                }
+            };
+            let name = Text::from(name);
+            let limit = Ulimit { name, soft, hard };
+            if let Err(error) = limit.name.value() {
+                item.error(error);
+            } else if let Err(error) = limit.limits() {
+                item.error(error);
             }
-            Some(_) => {
-                let mut fields = item.fields()?;
-                let [soft, hard] =
-                    ["soft", "hard"].map(|key| fields.required(key)?.parse(str::parse::<i64>));
-                fields.finish();
-                (soft?, hard?)
-            }
-        };
-        let name = Text::from(name);
-        let limit = Ulimit { name, soft, hard };
-        if let Err(error) = limit.name.value() {
-            item.error(error);
-        } else if let Err(error) = limit.limits() {
-            item.error(error);
-        }
-        Some(limit)
-    });
-    let mut limits: Vec<Ulimit> = limits.collect();
+            Some(limit)
+        })
+        .collect();
     limits.sort_by(|a, b| a.name.cmp(&b.name));
     limits
 }

@@ -51,7 +51,7 @@ impl Project {
     /// Networks that services use, and whether each one must exist already.
     pub fn local_networks(&self) -> Vec<(NetworkSpec, bool)> {
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
-        let is_used = |key: &str| attachments().any(|it| it.network == key);
+        let is_used = |key: &str| attachments().any(|attachment| attachment.network == key);
         let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
         let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| {
             let spec = NetworkSpec {
@@ -62,8 +62,7 @@ impl Project {
             };
             (spec, false)
         });
-        let used = self.networks.iter().filter(|network| is_used(&network.key));
-        let used = used.map(|network| {
+        let used = self.networks.iter().filter(|network| is_used(&network.key)).map(|network| {
             let name = self.name_in(&self.networks, &network.key);
             let Some(given) = &network.spec else {
                 let spec = NetworkSpec { name, ..NetworkSpec::default() };
@@ -91,8 +90,8 @@ impl Project {
         let is_used = |key: &str| mounts().any(|mount| mount.source == key);
         let name = |volume: &Object<Volume>| self.name_in(&self.volumes, &volume.key);
         // Two keys can have the same name.
-        let external = self.volumes.iter().filter(|volume| volume.spec.is_none());
-        let external: Vec<String> = external.map(name).collect();
+        let external: Vec<String> =
+            self.volumes.iter().filter(|volume| volume.spec.is_none()).map(name).collect();
         let used = self.volumes.iter().filter(|volume| is_used(&volume.key));
         used.map(|volume| (name(volume), external.contains(&name(volume)))).collect()
     }
@@ -120,8 +119,8 @@ impl Project {
             (SERVICE_LABEL, service.name.clone()),
             (NUMBER_LABEL, number.to_string()),
             (ONE_OFF_LABEL, "False".to_owned()),
-        ];
-        let labels = labels.map(|(label, value)| (label.to_owned(), value));
+        ]
+        .map(|(label, value)| (label.to_owned(), value));
         container.labels.extend(labels);
         spec.task = Arc::new(task);
         spec.networks.extend(self.endpoints(service));

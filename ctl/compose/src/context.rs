@@ -66,16 +66,20 @@ impl<'a> Context<'a> {
 
     /// The name of the project in the environment.
     pub(crate) fn given_project_name(&self) -> Option<String> {
-        let name = self.source.variable(PROJECT_NAME);
-        let name = name.or_else(|| self.variables.get(PROJECT_NAME).cloned());
+        let name = self
+            .source
+            .variable(PROJECT_NAME)
+            .or_else(|| self.variables.get(PROJECT_NAME).cloned());
         name.filter(|name| !name.is_empty())
     }
 
     /// An absolute path. A relative one starts at the directory of its file, and `~` is the home directory of
     /// the user.
     pub(crate) fn resolve(&self, file: &File, path: &str) -> PathBuf {
-        let home = path.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
-        let home = home.and_then(|rest| Some(self.source.variable("HOME")? + rest));
+        let home = path
+            .strip_prefix('~')
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+            .and_then(|rest| Some(self.source.variable("HOME")? + rest));
         plain(&file.directory.join(home.as_deref().unwrap_or(path)))
     }
 
@@ -87,9 +91,10 @@ impl<'a> Context<'a> {
     /// Reads a file.
     pub(crate) fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
         let bytes = self.source.read(path, bytes_max + 1)?;
-        match bytes.len() > bytes_max {
-            true => Err(io::Error::other(format!("it has more than {bytes_max} bytes"))),
-            false => Ok(bytes),
+        if bytes.len() > bytes_max {
+            Err(io::Error::other(format!("it has more than {bytes_max} bytes")))
+        } else {
+            Ok(bytes)
         }
     }
 
@@ -137,7 +142,8 @@ impl<'a> Context<'a> {
         // The name of the project can still be unknown, but the user can have set it.
         let of_user = |name: &str| self.source.variable(name);
         let lookup = |name: &str| self.variable_of(name, variables).or_else(|| of_user(name));
-        let (mut added, mut errors) = (dotenv::Values::new(), vec![]);
+        let mut added = dotenv::Values::new();
+        let mut errors = vec![];
         for path in paths {
             let read = self.read_variables(path, |text| dotenv::parse(text, &lookup, &added));
             match read {
@@ -169,10 +175,12 @@ impl<'a> Context<'a> {
 
     /// The items of a list in a variable that only `docker compose` reads.
     pub(crate) fn setting(&self, name: &str, separator: &str) -> Vec<String> {
-        let list = self.variable(name);
-        let list = list.filter(|_| self.input.dialect == Dialect::Compose);
-        let items = list.iter().flat_map(|list| list.split(separator));
-        let items = items.map(str::trim).filter(|item| !item.is_empty());
+        let list = self.variable(name).filter(|_| self.input.dialect == Dialect::Compose);
+        let items = list
+            .iter()
+            .flat_map(|list| list.split(separator))
+            .map(str::trim)
+            .filter(|item| !item.is_empty());
         items.map(str::to_owned).collect()
     }
 

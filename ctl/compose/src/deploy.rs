@@ -21,7 +21,8 @@ pub(crate) fn deploy(
 ) -> local::RestartPolicy {
     let scale = fields.number::<u64>("scale");
     let restart = fields.parse("restart", syntax::restart::restart_policy);
-    let (mut policy, mut local) = (None, None);
+    let mut policy = None;
+    let mut local = None;
     if let Some(mut deploy) = fields.get("deploy").and_then(|item| item.fields()) {
         spec.labels = deploy.labels("labels");
         crate::own_labels::check_service(&deploy.item, &spec.labels);

@@ -198,9 +198,8 @@ impl Project {
     pub fn docker_form(&self, service: &Service, spec: &LocalSpec) -> Option<String> {
         let mut tree = plain(self.tree.get("services")?.get(&service.name)?);
         let container = &service.spec.task.container;
-        let hosts = container.hosts.iter();
         let mut hosts: Vec<_> =
-            hosts.map(|host| format!("{}={}", host.name, host.address)).collect();
+            container.hosts.iter().map(|host| format!("{}={}", host.name, host.address)).collect();
         hosts.sort();
         tree["extra_hosts"] = json!(hosts);
         tree["environment"] = json!(container.env);
@@ -373,7 +372,8 @@ fn device(value: &Value) -> Option<Value> {
     };
     let mut parts = text.split(':');
     let source = parts.next()?;
-    let (target, permissions) = (parts.next().unwrap_or(source), parts.next().unwrap_or("rwm"));
+    let target = parts.next().unwrap_or(source);
+    let permissions = parts.next().unwrap_or("rwm");
     Some(json!({"source": source, "target": target, "permissions": permissions}))
 }
 

@@ -84,9 +84,10 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
             let after = &text[at + 1..];
             let (line, following) = after.split_once('\n').unwrap_or((after, ""));
             let line = line.trim();
-            return match line.is_empty() || line.starts_with('#') {
-                true => Ok((value, following)),
-                false => Err(format!("unexpected text {line:?} after a quoted value")),
+            return if line.is_empty() || line.starts_with('#') {
+                Ok((value, following))
+            } else {
+                Err(format!("unexpected text {line:?} after a quoted value"))
             };
         }
         if c != '\\' {

@@ -44,8 +44,7 @@ fn variables_of(
             let Some(mut fields) = item.fields() else {
                 return BTreeMap::new();
             };
-            let path = fields.required("path").and_then(|path| path.text());
-            let path = path.map(str::to_owned);
+            let path = fields.required("path").and_then(|path| path.text()).map(str::to_owned);
             let is_required = fields.flag("required").unwrap_or(true);
             let format = fields.choice("format", &["raw"]);
             fields.finish();
@@ -56,19 +55,20 @@ fn variables_of(
         return BTreeMap::new();
     };
     let file = context.resolve(&item.node.position.file, &path);
-    let parsed = context.read_variables(&file, |text| {
-        if format.is_some() || context.input.dialect == Dialect::Stack {
-            raw(text, &|name| context.variable(name))
-        } else {
-            dotenv::parse(text, &|name| context.variable(name), earlier)
-        }
-    });
-    let parsed = parsed.unwrap_or_else(|error| {
-        if is_required || error.kind() != std::io::ErrorKind::NotFound {
-            item.error(format_args!("{}: {error}", file.display()));
-        }
-        BTreeMap::new()
-    });
+    let parsed = context
+        .read_variables(&file, |text| {
+            if format.is_some() || context.input.dialect == Dialect::Stack {
+                raw(text, &|name| context.variable(name))
+            } else {
+                dotenv::parse(text, &|name| context.variable(name), earlier)
+            }
+        })
+        .unwrap_or_else(|error| {
+            if is_required || error.kind() != std::io::ErrorKind::NotFound {
+                item.error(format_args!("{}: {error}", file.display()));
+            }
+            BTreeMap::new()
+        });
     let values = parsed.into_iter().filter_map(|(name, value)| {
         // A name without a value copies that of the user, if there is one.
         let value = value.or_else(|| context.variable(&name))?;
@@ -82,8 +82,8 @@ fn raw(
     text: &str,
     local: &dyn Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, Option<String>>, String> {
-    let lines = syntax::env::lines(text, local);
-    let lines = lines.map_err(|(line, problem)| format!("line {line}: {problem}"))?;
+    let lines = syntax::env::lines(text, local)
+        .map_err(|(line, problem)| format!("line {line}: {problem}"))?;
     let pairs = lines.into_iter().filter_map(|line| {
         let (name, value) = line.split_once('=')?;
         Some((name.to_owned(), Some(value.to_owned())))

@@ -38,10 +38,11 @@ impl<'a> Extends<'a> {
         let Some(Value::Map(services)) = map.get("services").map(|node| &node.value) else {
             return Some(());
         };
-        let scope: Scope = [Some(services), earlier.and_then(|it| it.get("services")?.map())]
-            .into_iter()
-            .flatten()
-            .collect();
+        let scope: Scope =
+            [Some(services), earlier.and_then(|earlier| earlier.get("services")?.map())]
+                .into_iter()
+                .flatten()
+                .collect();
         let mut complete = vec![];
         for (name, service) in services {
             if service.get("extends").is_some() {

@@ -166,9 +166,10 @@ pub(crate) fn split(text: &str) -> (String, Option<String>) {
 
 /// A value in a message.
 fn shown(text: &str) -> String {
-    match text.len() > SHOWN_BYTES_MAX {
-        true => format!("{:?}…", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)]),
-        false => format!("{text:?}"),
+    if text.len() > SHOWN_BYTES_MAX {
+        format!("{:?}…", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)])
+    } else {
+        format!("{text:?}")
     }
 }
 
@@ -270,7 +271,7 @@ impl<'a> Fields<'a> {
         self.parse(key, |text| {
             let same = choices.iter().copied().find(|choice| *choice == text);
             let mut others = choices.iter().copied();
-            let found = same.or_else(|| others.find(|it| it.eq_ignore_ascii_case(text)));
+            let found = same.or_else(|| others.find(|other| other.eq_ignore_ascii_case(text)));
             found.ok_or_else(|| format!("use {}", choices.join(", ")))
         })
     }
@@ -288,15 +289,13 @@ impl<'a> Fields<'a> {
 
     /// Labels or options. A key without a value has an empty one.
     pub(crate) fn labels(&mut self, key: &'static str) -> BTreeMap<String, String> {
-        let pairs = self.get(key).map_or_else(Vec::new, |item| item.pairs());
-        let pairs = pairs.into_iter();
+        let pairs = self.get(key).map_or_else(Vec::new, |item| item.pairs()).into_iter();
         pairs.map(|(key, value)| (key, value.unwrap_or_default())).collect()
     }
 
     /// Reports all keys that were not accessed.
     pub(crate) fn finish(self) {
-        let unknown = self.map.iter();
-        let unknown = unknown.filter(|(key, _)| !self.known.contains(&key.as_str()));
+        let unknown = self.map.iter().filter(|(key, _)| !self.known.contains(&key.as_str()));
         for (key, node) in unknown.filter(|(key, _)| !key.starts_with("x-")) {
             let similar = |known: &&&str| strsim::jaro_winkler(known, key) >= SIMILARITY_MIN;
             let by_similarity = |a: &&&str, b: &&&str| {

@@ -51,8 +51,7 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
         context.add_env_files(&paths);
     }
     let names = if input.files.is_empty() {
-        let separator = context.variable("COMPOSE_PATH_SEPARATOR");
-        let separator = separator.filter(|text| !text.is_empty());
+        let separator = context.variable("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty());
         context.setting(FILES, separator.as_deref().unwrap_or(":"))
     } else {
         input.files.clone()
@@ -64,9 +63,10 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     let paths =
         if names.is_empty() { search(context, &start)? } else { names.iter().map(path).collect() };
     let first = paths.first().filter(|path| path.as_os_str() != "-");
-    let directory = first.and_then(|first| first.parent());
-    let directory = directory.filter(|_| input.project_directory.is_none());
-    let directory = directory.unwrap_or(&start);
+    let directory = first
+        .and_then(|first| first.parent())
+        .filter(|_| input.project_directory.is_none())
+        .unwrap_or(&start);
     if given.is_empty() && (!is_listed || directory != start) {
         let paths = context.env_files_in(directory);
         context.add_env_files(&paths);
@@ -140,9 +140,12 @@ pub(crate) fn parse(
 ) -> Option<Documents> {
     let first = paths.first()?;
     let working = &context.input.directory;
-    let directory = directory.unwrap_or_else(|| match first.as_os_str() == "-" {
-        true => working.clone(),
-        false => first.parent().unwrap_or(working).to_owned(),
+    let directory = directory.unwrap_or_else(|| {
+        if first.as_os_str() == "-" {
+            working.clone()
+        } else {
+            first.parent().unwrap_or(working).to_owned()
+        }
     });
     let mut nodes = vec![];
     let mut is_complete = true;
@@ -161,9 +164,11 @@ pub(crate) fn parse(
         let file = Arc::new(File { name, directory });
         let documents = yaml::documents(&text, &file, &context.budget, &context.problems);
         is_complete &= documents.is_some();
-        let documents = documents.unwrap_or_default().into_iter();
-        let documents: Vec<Node> =
-            documents.filter(|document| !matches!(document.value, Value::Null)).collect();
+        let documents: Vec<Node> = documents
+            .unwrap_or_default()
+            .into_iter()
+            .filter(|document| !matches!(document.value, Value::Null))
+            .collect();
         if documents.is_empty() && is_complete {
             context.file_error(&file.name, "the file is empty: it must contain services");
             is_complete = false;

@@ -84,10 +84,7 @@ impl<'t> Template<'t> {
         }
         let ignores_empty = self.rest.strip_prefix(':');
         let operator = ignores_empty.unwrap_or(self.rest);
-        let value = match is_used {
-            true => (self.value)(name),
-            false => None,
-        };
+        let value = if is_used { (self.value)(name) } else { None };
         let value = value.filter(|value| ignores_empty.is_none() || !value.is_empty());
         self.rest = operator.get(1..).unwrap_or_default();
         match operator.as_bytes().first() {
@@ -138,9 +135,10 @@ impl<'t> Template<'t> {
             return Ok(());
         }
         self.output.push_str(text);
-        match self.output.len() > BYTES_MAX {
-            true => Err(format!("the value with its variables has more than {BYTES_MAX} bytes")),
-            false => Ok(()),
+        if self.output.len() > BYTES_MAX {
+            Err(format!("the value with its variables has more than {BYTES_MAX} bytes"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -255,8 +255,7 @@ fn without_tags(mut node: Node) -> Node {
             }
         }
         Value::List(items) => {
-            let kept = std::mem::take(items).into_iter();
-            let kept = kept.filter(|item| item.tag != Tag::Reset);
+            let kept = std::mem::take(items).into_iter().filter(|item| item.tag != Tag::Reset);
             *items = kept.map(without_tags).collect();
         }
         Value::Null | Value::Text(_) => {}

@@ -52,10 +52,11 @@ fn short(item: &Item) -> Option<Mount> {
         return item.check(text, syntax::volume::volume(text));
     };
     if !rest.starts_with('/') {
-        return match source.starts_with('/') {
+        return if source.starts_with('/') {
             // `/data:ro` has no source.
-            true => item.parse(syntax::volume::volume),
-            false => item.check(text, Err("the path in the container must be absolute")),
+            item.parse(syntax::volume::volume)
+        } else {
+            item.check(text, Err("the path in the container must be absolute"))
         };
     }
     let mount = item.check(text, syntax::volume::volume(&format!("/:{rest}")))?;

@@ -104,7 +104,9 @@ fn conflicts(item: &Item) {
 pub(crate) fn network(fields: &mut Fields) -> Network {
     let mut options = fields.labels("driver_opts");
     let encrypted = options.remove("encrypted");
-    if let Some(other) = encrypted.as_deref().filter(|it| !matches!(*it, "" | "true" | "false")) {
+    if let Some(other) =
+        encrypted.as_deref().filter(|value| !matches!(*value, "" | "true" | "false"))
+    {
         let message = format!("driver option encrypted: {other:?} must be true or false");
         fields.item.error(message);
     }
@@ -119,7 +121,7 @@ pub(crate) fn network(fields: &mut Fields) -> Network {
     let spec = NetworkSpec {
         labels: fields.labels("labels"),
         options,
-        encrypted: encrypted.is_some_and(|it| it != "false"),
+        encrypted: encrypted.is_some_and(|value| value != "false"),
         ipv4: fields.flag("enable_ipv4").unwrap_or(true),
         ipv6: fields.flag("enable_ipv6").unwrap_or_default(),
         internal: fields.flag("internal").unwrap_or_default(),
@@ -137,27 +139,32 @@ fn pools(item: &Item) -> Vec<AddressPool> {
     };
     fields.choice("driver", &["default"]);
     fields.unsupported("options", &[], "the default driver has none: remove it");
-    let pools = fields.items("config").into_iter().filter_map(|item| {
-        let mut fields = item.fields()?;
-        let subnet = |text: &str| {
-            let subnet = text.parse::<ipnet::IpNet>();
-            subnet.map_err(|_| "it must be a subnet such as 10.1.0.0/24")
-        };
-        let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
-        let auxiliary = fields.get("aux_addresses").map_or_else(Vec::new, |item| item.entries());
-        let auxiliary = auxiliary.into_iter();
-        let pool = AddressPool {
-            range: fields.parse("ip_range", subnet),
-            gateway: fields.parse("gateway", address),
-            aux: auxiliary
-                .filter_map(|(name, item)| Some((name.to_owned(), item.parse(address)?)))
-                .collect(),
-            subnet: fields.required("subnet")?.parse(subnet)?,
-        };
-        fields.finish();
-        Some(pool)
-    });
-    let pools = pools.collect();
+    let pools = fields
+        .items("config")
+        .into_iter()
+        .filter_map(|item| {
+            let mut fields = item.fields()?;
+            let subnet = |text: &str| {
+                let subnet = text.parse::<ipnet::IpNet>();
+                subnet.map_err(|_| "it must be a subnet such as 10.1.0.0/24")
+            };
+            let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
+            let auxiliary = fields
+                .get("aux_addresses")
+                .map_or_else(Vec::new, |item| item.entries())
+                .into_iter();
+            let pool = AddressPool {
+                range: fields.parse("ip_range", subnet),
+                gateway: fields.parse("gateway", address),
+                aux: auxiliary
+                    .filter_map(|(name, item)| Some((name.to_owned(), item.parse(address)?)))
+                    .collect(),
+                subnet: fields.required("subnet")?.parse(subnet)?,
+            };
+            fields.finish();
+            Some(pool)
+        })
+        .collect();
     fields.finish();
     pools
 }
@@ -203,7 +210,8 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
         Some(path)
     });
     let from_file = || {
-        let (item, path) = (file.as_ref()?, path.as_ref()?);
+        let item = file.as_ref()?;
+        let path = path.as_ref()?;
         let read = context.read(path, bytes_max);
         let report = |error: std::io::Error| {
             if !is_local || error.kind() != std::io::ErrorKind::IsADirectory {

@@ -20,8 +20,8 @@ impl Project {
         // Each of these waits for the next one.
         let mut trail = vec![service];
         while let Some(&current) = trail.last() {
-            let needed = current.build.iter().flat_map(|build| &build.services);
-            let mut needed = needed.map(|(_, name)| name);
+            let mut needed =
+                current.build.iter().flat_map(|build| &build.services).map(|(_, name)| name);
             let Some(name) = needed.find(|name| order.iter().all(|done| done.name != **name))
             else {
                 order.extend(trail.pop());
@@ -76,22 +76,25 @@ impl Project {
 
 /// Returns the groups of services, and those that wait for each other.
 fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>) {
-    let names = services.iter().map(|service| service.name.as_str());
-    let names: BTreeSet<&str> = names.collect();
+    let names: BTreeSet<&str> = services.iter().map(|service| service.name.as_str()).collect();
     // Services with the names of those that they wait for.
     let mut waiting: Vec<(&Service, BTreeSet<&str>)> = vec![];
     let mut dependents: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, service) in services.iter().enumerate() {
-        let known = service.local_dependencies().filter(|name| names.contains(name));
-        let known: BTreeSet<&str> = known.collect();
+        let known: BTreeSet<&str> =
+            service.local_dependencies().filter(|name| names.contains(name)).collect();
         for name in &known {
             dependents.entry(name).or_default().push(index);
         }
         waiting.push((service, known));
     }
     let mut levels = vec![];
-    let ready = waiting.iter().enumerate().filter(|(_, (_, names))| names.is_empty());
-    let mut ready: BTreeSet<usize> = ready.map(|(index, _)| index).collect();
+    let mut ready: BTreeSet<usize> = waiting
+        .iter()
+        .enumerate()
+        .filter(|(_, (_, names))| names.is_empty())
+        .map(|(index, _)| index)
+        .collect();
     let mut started: BTreeSet<usize> = BTreeSet::new();
     while !ready.is_empty() {
         let level: Vec<&Service> = ready.iter().map(|index| &services[*index]).collect();
@@ -121,25 +124,31 @@ impl Service {
 
     /// Names of the services to whose containers its own ones refer, so that they are replaced together.
     pub fn references(&self) -> impl Iterator<Item = &str> {
-        let named = self.local.spec.links.iter().chain(&self.local.spec.volumes_from);
-        let named = named.filter_map(|text| text.split(':').next());
+        let named = self
+            .local
+            .spec
+            .links
+            .iter()
+            .chain(&self.local.spec.volumes_from)
+            .filter_map(|text| text.split(':').next());
         self.namespace_owners().chain(named)
     }
 
     /// Whether it restarts when another service is restarted or replaced.
     pub fn restarts_with(&self, other: &str) -> bool {
-        let explicit = self.dependencies().iter().filter(|dependency| dependency.restart);
-        let explicit = explicit.map(|dependency| dependency.service.as_str());
-        let linked = self.local.spec.links.iter();
-        let linked = linked.filter_map(|link| link.split(':').next());
+        let explicit = self
+            .dependencies()
+            .iter()
+            .filter(|dependency| dependency.restart)
+            .map(|dependency| dependency.service.as_str());
+        let linked = self.local.spec.links.iter().filter_map(|link| link.split(':').next());
         let mut all = explicit.chain(linked).chain(self.namespace_owners());
         all.any(|name| name == other)
     }
 
     /// Names of all services that must start before it, also for another reason than `depends_on`.
     fn local_dependencies(&self) -> impl Iterator<Item = &str> {
-        let explicit = self.dependencies().iter();
-        let explicit = explicit.map(|dependency| dependency.service.as_str());
+        let explicit = self.dependencies().iter().map(|dependency| dependency.service.as_str());
         explicit.chain(self.references())
     }
 }

@@ -14,7 +14,8 @@ pub(crate) fn of_cluster(fields: &mut Fields) -> Vec<PublishedPort> {
 
 /// The ports that a container publishes on its node, and those that take the first free one of a range.
 pub(crate) fn of_node(fields: &mut Fields) -> (Vec<PublishedPort>, Vec<PortRange>) {
-    let (mut ports, mut ranges) = (vec![], vec![]);
+    let mut ports = vec![];
+    let mut ranges = vec![];
     for entry in entries(fields, PublishMode::Host) {
         match PortRange::of(&entry) {
             Some(range) => ranges.push(range),
@@ -86,7 +87,8 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
             0 => String::new(),
             number => number.to_string(),
         };
-        let (target, protocol) = (port.target_port, port.protocol);
+        let target = port.target_port;
+        let protocol = port.protocol;
         format!("{address}{published}:{target}/{protocol}")
     };
     let texts = ports.into_iter().map(text);
@@ -100,7 +102,8 @@ pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
     let address = node.get("host_ip").and_then(Node::text).unwrap_or("0.0.0.0");
     let text = node.text().map(str::to_owned).or_else(|| short(node))?;
     let port = syntax::port::ports(&text).ok()?.into_iter().next()?;
-    let (published, protocol) = (port.published_port, port.protocol);
+    let published = port.published_port;
+    let protocol = port.protocol;
     match dialect {
         Dialect::Stack if published == 0 => Some(format!(":{}/{protocol}", port.target_port)),
         Dialect::Stack => Some(format!("{published}/{protocol}")),

@@ -15,10 +15,7 @@ impl Project {
         let mut text = String::new();
         write(&mut text, &self.tree, 0, false);
         let text = text.trim_start_matches('\n').to_owned() + "\n";
-        match self.has_variables {
-            true => text,
-            false => text.replace('$', "$$"),
-        }
+        if self.has_variables { text } else { text.replace('$', "$$") }
     }
 }
 
@@ -42,9 +39,10 @@ fn write(text: &mut String, node: &Node, indent: usize, is_text: bool) {
         Value::Map(map) => {
             for (index, (key, value)) in map.iter().enumerate() {
                 // The first key of a list item follows its mark.
-                match index == 0 && text.ends_with('-') {
-                    true => text.push(' '),
-                    false => line(text, indent),
+                if index == 0 && text.ends_with('-') {
+                    text.push(' ')
+                } else {
+                    line(text, indent)
                 }
                 text.push_str(&scalar(key, true));
                 text.push(':');
@@ -61,7 +59,7 @@ fn line(text: &mut String, indent: usize) {
 
 /// A value that every YAML parser reads as the same text, number or boolean.
 fn scalar(value: &str, is_text: bool) -> String {
-    let is_number = !value.is_empty() && value.bytes().all(|it| it.is_ascii_digit());
+    let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
     let is_flag = matches!(value, "true" | "false");
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.-@=".contains(c);
     let is_word = value.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/' || c == '_')

@@ -101,7 +101,7 @@ impl Problems {
     }
 
     pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
-        let is_here = |it: &(Position, String)| it.0 == *position && it.1 == path;
+        let is_here = |known: &(Position, String)| known.0 == *position && known.1 == path;
         if !self.unknown.borrow().iter().any(is_here) {
             add(&self.errors, position, path, message);
         }
@@ -144,9 +144,10 @@ impl Problems {
             let files = a.position.file.name.cmp(&b.position.file.name);
             files.then_with(|| key(a).cmp(&key(b)))
         });
-        match errors.is_empty() {
-            true => Ok((value, self.warnings.into_inner())),
-            false => Err(Errors(errors)),
+        if errors.is_empty() {
+            Ok((value, self.warnings.into_inner()))
+        } else {
+            Err(Errors(errors))
         }
     }
 }

@@ -44,7 +44,7 @@ impl Project {
     /// The secrets of a build, by the ID that its Dockerfile uses.
     pub fn build_secrets(&self, build: &Build) -> BTreeMap<String, SecretBytes> {
         let secrets = build.secrets.iter().filter_map(|used| {
-            let secret = self.secrets.iter().find(|it| it.key == used.source)?;
+            let secret = self.secrets.iter().find(|secret| secret.key == used.source)?;
             Some((used.file.name.clone(), secret.spec.as_ref()?.data.clone()?))
         });
         secrets.collect()
@@ -52,9 +52,10 @@ impl Project {
 
     /// Whether only builds use a secret, so that the cluster does not need it.
     pub(crate) fn is_build_secret(&self, key: &str) -> bool {
-        let has = |secrets: &[ContentUse]| secrets.iter().any(|it| it.source == key);
-        let mut builds = self.services.iter().filter_map(|it| it.build.as_ref());
-        builds.any(|build| has(&build.secrets)) && !self.services.iter().any(|it| has(&it.secrets))
+        let has = |secrets: &[ContentUse]| secrets.iter().any(|secret| secret.source == key);
+        let mut builds = self.services.iter().filter_map(|service| service.build.as_ref());
+        builds.any(|build| has(&build.secrets))
+            && !self.services.iter().any(|service| has(&service.secrets))
     }
 
     /// The keys of a section such as `volumes`.
@@ -94,9 +95,12 @@ pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
 }
 
 fn name(context: &Context, documents: &files::Documents) -> String {
-    let name = context.input.name.clone();
-    let name = name.or_else(|| context.given_project_name());
-    let name = name.or_else(|| documents.name(context));
+    let name = context
+        .input
+        .name
+        .clone()
+        .or_else(|| context.given_project_name())
+        .or_else(|| documents.name(context));
     name.unwrap_or_else(|| name_of(&documents.directory))
 }
 
@@ -119,11 +123,12 @@ fn read(context: &mut Context) -> Option<Project> {
     let used = |uses: fn(&Service) -> Vec<&str>| -> BTreeSet<String> {
         services.iter().flat_map(uses).map(str::to_owned).collect()
     };
-    let secrets = used(|it| {
-        let all = it.build.iter().flat_map(|build| &build.secrets).chain(&it.secrets);
-        all.map(|it| it.source.as_str()).collect()
+    let secrets = used(|service| {
+        let all = service.build.iter().flat_map(|build| &build.secrets).chain(&service.secrets);
+        all.map(|secret| secret.source.as_str()).collect()
     });
-    let configs = used(|it| it.configs.iter().map(|it| it.source.as_str()).collect());
+    let configs =
+        used(|service| service.configs.iter().map(|config| config.source.as_str()).collect());
     // A stack contains all of them; containers only need those that they use.
     let is_stack = context.input.dialect == Dialect::Stack;
     let is_needed = |used: BTreeSet<String>| move |key: &str| is_stack || used.contains(key);
@@ -161,7 +166,7 @@ fn services(root: &mut Fields) -> Vec<Service> {
         let fields = item.fields();
         let profiles = fields.map_or_else(Vec::new, |mut fields| fields.texts("profiles"));
         let is_enabled = |profile| selected.iter().any(|name| name == "*" || name == profile);
-        let is_named = input.services.iter().any(|it| it == name);
+        let is_named = input.services.iter().any(|selected| selected == name);
         profiles.is_empty() || is_named || profiles.iter().any(is_enabled)
     });
     enabled.filter_map(|(name, item)| service::service(name, &item)).collect()
@@ -197,8 +202,7 @@ fn is_valid_name(name: &str) -> bool {
 
 /// The name of a directory without the characters that names cannot have.
 fn name_of(directory: &Path) -> String {
-    let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let name = name.to_lowercase();
+    let name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let is_valid = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let name: String = name.chars().filter(is_valid).collect();
     match name.trim_start_matches(['-', '_']) {
@@ -230,14 +234,14 @@ fn check_references(context: &Context, project: &Project) {
             }
         }
         let of_build = service.build.iter().flat_map(|build| &build.secrets);
-        for secret in of_build.filter(|it| !has(&project.secrets, &it.source)) {
+        for secret in of_build.filter(|secret| !has(&project.secrets, &secret.source)) {
             report(service, "secrets", "secret", &secret.source);
         }
         for (contents, defined, kind) in [
             (&service.secrets, &project.secrets, "secret"),
             (&service.configs, &project.configs, "config"),
         ] {
-            for content in contents.iter().filter(|it| !has(defined, &it.source)) {
+            for content in contents.iter().filter(|content| !has(defined, &content.source)) {
                 report(service, &format!("{kind}s"), kind, &content.source);
             }
         }

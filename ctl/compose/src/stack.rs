@@ -50,23 +50,23 @@ impl Project {
     /// Networks that a service uses, with the default network.
     fn cluster_networks(&self) -> Vec<NetworkSpec> {
         let attachments = || self.services.iter().flat_map(|service| &service.networks);
-        let is_used = |key: &str| attachments().any(|it| it.network == key);
+        let is_used = |key: &str| attachments().any(|attachment| attachment.network == key);
         let is_defined = self.networks.iter().any(|network| network.key == DEFAULT_NETWORK);
         let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| NetworkSpec {
             name: self.full_name(DEFAULT_NETWORK),
             labels: self.labels(&Labels::new()),
             ..NetworkSpec::default()
         });
-        let used = self.networks.iter().filter(|network| is_used(&network.key));
-        let used = used.filter_map(|network| {
-            let given = network.spec.as_ref()?;
-            Some(NetworkSpec {
-                name: self.name_in(&self.networks, &network.key),
-                labels: self.labels(&given.spec.labels),
-                driver: given.driver.unwrap_or_default(),
-                ..given.spec.clone()
-            })
-        });
+        let used =
+            self.networks.iter().filter(|network| is_used(&network.key)).filter_map(|network| {
+                let given = network.spec.as_ref()?;
+                Some(NetworkSpec {
+                    name: self.name_in(&self.networks, &network.key),
+                    labels: self.labels(&given.spec.labels),
+                    driver: given.driver.unwrap_or_default(),
+                    ..given.spec.clone()
+                })
+            });
         default.into_iter().chain(used).collect()
     }
 

@@ -73,7 +73,7 @@ impl Source for Machine {
 
 /// The service of a file with a single one.
 fn service(text: &str) -> types::ServiceSpec {
-    let project = Machine::new(text).load(Dialect::Stack);
-    let project = project.unwrap_or_else(|errors| panic!("{text}\n{errors}"));
+    let project =
+        Machine::new(text).load(Dialect::Stack).unwrap_or_else(|errors| panic!("{text}\n{errors}"));
     project.stack().services.remove(0)
 }

@@ -59,7 +59,7 @@ pub(crate) fn documents(
         let failure = match event {
             Ok((event, span)) => {
                 let at = builder.position(span.start);
-                builder.event(event, &at, span).err().map(|it| (at, it))
+                builder.event(event, &at, span).err().map(|error| (at, error))
             }
             Err(error) => Some((builder.position(*error.marker()), explain(text, &error))),
         };
@@ -171,9 +171,10 @@ impl Builder<'_> {
                     return Ok(());
                 }
                 let is_null = matches!(&*value, "" | "~" | "null" | "Null" | "NULL");
-                let value = match is_plain && !is_text && is_null {
-                    true => Value::Null,
-                    false => Value::Text(value.into_owned()),
+                let value = if is_plain && !is_text && is_null {
+                    Value::Null
+                } else {
+                    Value::Text(value.into_owned())
                 };
                 let tag = self::tag(tag.as_deref())?;
                 let position = position.clone();
@@ -192,8 +193,11 @@ impl Builder<'_> {
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(),
             Event::Alias { anchor_id, .. } => {
-                let target = self.anchors.get(&anchor_id).cloned();
-                let mut target = target.ok_or("the alias is part of its own anchor")?;
+                let mut target = self
+                    .anchors
+                    .get(&anchor_id)
+                    .cloned()
+                    .ok_or("the alias is part of its own anchor")?;
                 self.budget.spend(target.count)?;
                 target.node.position = self.position(span.start);
                 self.complete(target, 0)
@@ -224,10 +228,7 @@ impl Builder<'_> {
 
     /// Aliases can nest values deeper than they are written.
     fn check_depth(&self, height: usize) -> Result<(), String> {
-        match self.frames.len() + height > DEPTH_MAX {
-            true => Err(too_deep()),
-            false => Ok(()),
-        }
+        if self.frames.len() + height > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
     }
 
     fn close(&mut self) -> Result<(), String> {

@@ -26,7 +26,7 @@ pub(crate) enum Verdict<'a> {
 
 impl Access {
     pub(crate) fn new(port: u16) -> std::io::Result<Self> {
-        let random = || getrandom::u64().map(|it| format!("{it:016x}"));
+        let random = || getrandom::u64().map(|number| format!("{number:016x}"));
         Ok(Self { port, token: random()? + &random()?, base: format!("/{}/", random()?) })
     }
 
@@ -45,15 +45,15 @@ impl Access {
         headers: &HeaderMap,
     ) -> Verdict<'a> {
         let header =
-            |name: &str| headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()));
+            |name: &str| headers.get(name).map(|header| String::from_utf8_lossy(header.as_bytes()));
         let is_token = |text: &str| bool::from(text.as_bytes().ct_eq(self.token.as_bytes()));
         // A tunnel can have any port.
         let host = header("host").unwrap_or_default();
         if !matches!(host.split(':').next(), Some("127.0.0.1" | "localhost")) {
             return Verdict::Refused("The host must be 127.0.0.1 or localhost.");
         }
-        let has_own_origin =
-            header("origin").map_or(method == Method::GET, |it| it == format!("http://{host}"));
+        let has_own_origin = header("origin")
+            .map_or(method == Method::GET, |origin| origin == format!("http://{host}"));
         if has_own_origin
             && method == Method::GET
             && is_token(&parameter(uri.query().unwrap_or_default(), "token"))
@@ -66,8 +66,10 @@ impl Access {
             return Verdict::Refused("The request comes from another origin.");
         }
         let cookies = header("cookie").unwrap_or_default();
-        let has_token =
-            cookies.split(';').filter_map(|it| it.trim().strip_prefix(COOKIE)).any(is_token);
+        let has_token = cookies
+            .split(';')
+            .filter_map(|cookie| cookie.trim().strip_prefix(COOKIE))
+            .any(is_token);
         let path = uri.path().strip_prefix(&self.base).filter(|_| has_token);
         path.map_or(
             Verdict::Refused("Open the address that `swarmctl dashboard` has printed."),

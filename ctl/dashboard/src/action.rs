@@ -38,9 +38,9 @@ const VERBS: [(Verb, &str, &str, &str); 12] = [
 impl Verb {
     pub(crate) fn of(query: &str) -> Result<Self, String> {
         let key = parameter(query, "verb");
-        let found = VERBS.iter().find(|it| it.1 == key).map(|it| it.0);
+        let found = VERBS.iter().find(|row| row.1 == key).map(|row| row.0);
         found.ok_or_else(|| {
-            format!("invalid verb {key:?}: use one of {}", VERBS.map(|it| it.1).join(", "))
+            format!("invalid verb {key:?}: use one of {}", VERBS.map(|row| row.1).join(", "))
         })
     }
 
@@ -71,7 +71,8 @@ pub struct Action {
 
 impl Action {
     pub(crate) fn parse(query: &str) -> Result<Self, String> {
-        let (verb, name) = (Verb::of(query)?, parameter(query, "name").trim().to_owned());
+        let verb = Verb::of(query)?;
+        let name = parameter(query, "name").trim().to_owned();
         let number = match parameter(query, "number").trim() {
             "" if verb != Verb::Scale => None,
             text => Some(
@@ -79,21 +80,23 @@ impl Action {
                     .map_err(|problem| format!("invalid number {text:?}: {problem}"))?,
             ),
         };
-        match name.is_empty() {
-            true => Err("a name is required".to_owned()),
-            false => Ok(Self { verb, name, number }),
+        if name.is_empty() {
+            Err("a name is required".to_owned())
+        } else {
+            Ok(Self { verb, name, number })
         }
     }
 
     pub(crate) fn query(&self) -> String {
-        let number = self.number.map(|it| it.to_string()).unwrap_or_default();
+        let number = self.number.map(|number| number.to_string()).unwrap_or_default();
         let pairs = [("verb", self.verb.key()), ("name", &self.name), ("number", &number)];
         form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
     }
 
     /// The arguments of `swarmctl` that do the same.
     pub(crate) fn command(&self) -> String {
-        let (start, name) = (VERBS[self.verb as usize].3, quote(&self.name));
+        let start = VERBS[self.verb as usize].3;
+        let name = quote(&self.name);
         match (self.verb, self.number) {
             (Verb::Scale, Some(number)) => format!("{start} {name}={number}"),
             (Verb::RollBack | Verb::RollBackStack, Some(number)) => {
@@ -106,18 +109,18 @@ impl Action {
 
     /// Differs once the action would mean something else: a second rollback restores the bad version.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
-        let services = swarm.services.iter().filter(|it| match self.verb {
-            Verb::RollBack | Verb::Promote => it.name() == self.name,
-            Verb::RollBackStack => it.stack() == Some(&self.name),
+        let services = swarm.services.iter().filter(|service| match self.verb {
+            Verb::RollBack | Verb::Promote => service.name() == self.name,
+            Verb::RollBackStack => service.stack() == Some(&self.name),
             _ => false,
         });
-        let marks = services.map(|it| {
-            let step = it
+        let marks = services.map(|service| {
+            let step = service
                 .service
                 .trial
                 .filter(|_| self.verb == Verb::Promote)
-                .map_or(0, |it| it.passed_steps);
-            format!("{}.{step}", it.service.present_deployment().number)
+                .map_or(0, |trial| trial.passed_steps);
+            format!("{}.{step}", service.service.present_deployment().number)
         });
         marks.collect::<Vec<_>>().join("-")
     }
@@ -126,11 +129,12 @@ impl Action {
 /// Quotes a word for a shell, if it needs that.
 #[must_use]
 pub fn quote(word: &str) -> String {
-    match !word.is_empty()
-        && word.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_./:@".contains(&it))
+    if !word.is_empty()
+        && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:@".contains(&byte))
     {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 
@@ -157,7 +161,7 @@ mod tests {
             ("verb=drain", "a name is required"),
             ("", "invalid verb"),
         ] {
-            let text = Action::parse(query).map_or_else(|error| error, |it| it.command());
+            let text = Action::parse(query).map_or_else(|error| error, |action| action.command());
             assert!(text.starts_with(expected), "{query}: {text}");
         }
     }

@@ -33,8 +33,10 @@ pub(crate) enum Tab {
 
 impl Page {
     pub(crate) fn parse(path: &str) -> Self {
-        let decoded: Vec<_> =
-            path.split_terminator('/').map(|it| parameter(&format!("={it}"), "")).collect();
+        let decoded: Vec<_> = path
+            .split_terminator('/')
+            .map(|segment| parameter(&format!("={segment}"), ""))
+            .collect();
         let segments: Vec<_> = decoded.iter().map(String::as_str).collect();
         let (segments, tab) = match segments[..] {
             [_, _, "logs"] => (&segments[..2], Tab::Logs),

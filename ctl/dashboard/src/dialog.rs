@@ -16,15 +16,18 @@ pub(crate) fn form(
     query: &str,
     planned: &Result<(ChangePlan, Action), String>,
 ) -> Markup {
-    let (name, number) = (parameter(query, "name"), parameter(query, "number"));
+    let name = parameter(query, "name");
+    let number = parameter(query, "number");
     let node = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
-    let confirmed =
-        planned.as_ref().ok().map(|(_, it)| format!("{}&basis={}", it.query(), it.basis(swarm)));
+    let confirmed = planned
+        .as_ref()
+        .ok()
+        .map(|(_, action)| format!("{}&basis={}", action.query(), action.basis(swarm)));
     html! {
         form autocomplete="off" {
             h2 #action {
                 (verb.label()) " "
-                @if let Some(it) = node { (it.node.hostname()) } @else if !verb.creates() { (name) }
+                @if let Some(node) = node { (node.node.hostname()) } @else if !verb.creates() { (name) }
             }
             input type="hidden" name="verb" value=(verb.key());
             @if verb.creates() {
@@ -61,7 +64,7 @@ pub(crate) fn form(
 }
 
 fn plan(plan: &ChangePlan) -> Markup {
-    let count = |effect| plan.tasks.iter().filter(|it| it.effect == effect).count();
+    let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
     let tasks = table(&["Task", "Effect", "Node"], plan.tasks.iter().take(50), |task| {
         let effect = match task.effect {
             TaskEffect::Start => badge(Tone::Good, "starts"),

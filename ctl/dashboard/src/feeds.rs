@@ -59,7 +59,7 @@ impl Feeds {
 
     pub(crate) fn matches<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
         self.filter.is_empty()
-            || texts.into_iter().any(|it| it.to_lowercase().contains(&self.filter))
+            || texts.into_iter().any(|text| text.to_lowercase().contains(&self.filter))
     }
 
     fn add_lines(&mut self, lines: Vec<LogLine>) {
@@ -71,7 +71,7 @@ impl Feeds {
                 line.line = [&line.line[..LINE_BYTES_MAX], "…".as_bytes()].concat();
             }
             self.line_count += 1;
-            let index = self.lines.partition_point(|(_, it)| it.timestamp <= line.timestamp);
+            let index = self.lines.partition_point(|(_, known)| known.timestamp <= line.timestamp);
             self.lines.insert(index, (self.line_count, line));
             if self.lines.len() > LINES_MAX {
                 self.lines.pop_front();
@@ -92,7 +92,7 @@ impl Feeds {
 
     /// Notes the success of a feed.
     pub(crate) fn changed(&mut self, need: &Need) -> &mut Self {
-        self.problems.retain(|(it, _)| it != need);
+        self.problems.retain(|(known, _)| known != need);
         self.has_changed = true;
         self
     }
@@ -117,7 +117,7 @@ impl Need {
     /// Returns the time until it is due again.
     async fn read(&self, source: &Source, feeds: &RefCell<Feeds>) -> Result<Duration, String> {
         let backend = &source.backend;
-        let changed = || std::cell::RefMut::map(feeds.borrow_mut(), |it| it.changed(self));
+        let changed = || std::cell::RefMut::map(feeds.borrow_mut(), |feeds| feeds.changed(self));
         match self {
             Self::Statistics(node) => {
                 let mut feed = limited(backend.statistics(*node, meter::PERIOD)).await?;
@@ -135,8 +135,11 @@ impl Need {
                 changed().history = Some(history);
             }
             Self::Logs(of) => {
-                let since =
-                    feeds.borrow().lines.back().map_or(0, |(_, it)| it.timestamp.saturating_add(1));
+                let since = feeds
+                    .borrow()
+                    .lines
+                    .back()
+                    .map_or(0, |(_, line)| line.timestamp.saturating_add(1));
                 let tail = Some(feeds.borrow().tail);
                 let options = LogOptions { follow: true, tail, since, ..LogOptions::default() };
                 let mut feed = limited(backend.logs(of.clone(), options)).await?;
@@ -176,7 +179,7 @@ mod tests {
             ..LogLine::default()
         };
         feeds.add_lines((0..2000).rev().map(line).collect());
-        assert!(feeds.lines.iter().map(|it| it.1.timestamp).eq((1400..2000).step_by(2)));
-        assert!(feeds.lines.iter().all(|it| it.1.line.ends_with("…".as_bytes())));
+        assert!(feeds.lines.iter().map(|line| line.1.timestamp).eq((1400..2000).step_by(2)));
+        assert!(feeds.lines.iter().all(|line| line.1.line.ends_with("…".as_bytes())));
     }
 }

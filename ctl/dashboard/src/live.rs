@@ -30,7 +30,8 @@ pub(crate) fn with_view<T>(
     feeds: &Feeds,
     read: impl FnOnce(&View<'_>) -> T,
 ) -> T {
-    let (examination, now) = (source.examination.borrow(), Timestamp::now());
+    let examination = source.examination.borrow();
+    let now = Timestamp::now();
     read(&View {
         page,
         swarm: &state.swarm,
@@ -43,9 +44,13 @@ pub(crate) fn with_view<T>(
 
 /// Never returns. A slow browser only receives the newest `html`.
 pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::Sender<String>) {
-    let (feeds, mut states) = (RefCell::new(Feeds::new(filter)), source.subscribe().await);
-    let (mut supplies, mut running) = (FuturesUnordered::new(), Vec::<(Need, AbortHandle)>::new());
-    let (mut frames, mut shown, mut sample_at) = (interval(FRAME), Rc::default(), Instant::now());
+    let feeds = RefCell::new(Feeds::new(filter));
+    let mut states = source.subscribe().await;
+    let mut supplies = FuturesUnordered::new();
+    let mut running = Vec::<(Need, AbortHandle)>::new();
+    let mut frames = interval(FRAME);
+    let mut shown = Rc::default();
+    let mut sample_at = Instant::now();
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let is_frame = tokio::select! {
@@ -53,11 +58,12 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
             Ok(()) = states.changed() => false,
             Some(_) = supplies.next() => continue,
         };
-        let (state, mut data) = (states.borrow().clone(), feeds.borrow_mut());
+        let state = states.borrow().clone();
+        let mut data = feeds.borrow_mut();
         let is_new = !Rc::ptr_eq(&shown, &state.swarm);
         if is_new {
-            let (needs, tasks) = with_view(source, &state, &page, &data, |it| {
-                (it.needs(), it.tasks().iter().filter(|task| it.swarm.runs(task)).count())
+            let (needs, tasks) = with_view(source, &state, &page, &data, |view| {
+                (view.needs(), view.tasks().iter().filter(|task| view.swarm.runs(task)).count())
             });
             let tasks = if matches!(page, Page::Container(_)) { 1 } else { tasks.max(1) };
             data.tail = (if filter.is_empty() { 10 * LINES_MAX } else { SEARCHED_LINES })
@@ -67,7 +73,7 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
                 data.changed(&need).machines.retain(|node, _| need != Need::Machine(*node));
             }
             for need in needs {
-                if running.iter().all(|(it, _)| *it != need) {
+                if running.iter().all(|(known, _)| *known != need) {
                     let (supply, handle) = abortable(need.clone().supply(source, &feeds));
                     supplies.push(supply);
                     running.push((need, handle));
@@ -76,15 +82,19 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
         }
         // This also advances the times on the page, and its banner.
         if sample_at <= Instant::now() {
-            let keys = with_view(source, &state, &page, &data, |it| it.measured());
-            data.meter
-                .sample(|key| keys.as_ref().is_none_or(|it| it.contains(key)), Timestamp::now());
-            (sample_at, data.has_changed) = (Instant::now() + meter::PERIOD / 2, true);
+            let keys = with_view(source, &state, &page, &data, |view| view.measured());
+            data.meter.sample(
+                |key| keys.as_ref().is_none_or(|keys| keys.contains(key)),
+                Timestamp::now(),
+            );
+            sample_at = Instant::now() + meter::PERIOD / 2;
+            data.has_changed = true;
         }
         if is_new || (is_frame && data.has_changed) {
             let new = with_view(source, &state, &page, &data, pages::live).0;
             html.send_if_modified(|old| std::mem::replace(old, new) != *old);
-            (shown, data.has_changed) = (state.swarm, false);
+            shown = state.swarm;
+            data.has_changed = false;
         }
     }
 }

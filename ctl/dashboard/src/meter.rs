@@ -71,10 +71,10 @@ impl Meter {
 
     /// Adds the sum of the selected containers and services to the course.
     pub(crate) fn sample(&mut self, selects: impl Fn(&str) -> bool, now: Timestamp) {
-        self.nodes.retain(|_, it| now.since(it.at) < AGE_MAX);
-        let mut rates = self.nodes.values().filter_map(|it| it.rates.as_ref()).peekable();
+        self.nodes.retain(|_, node| now.since(node.at) < AGE_MAX);
+        let mut rates = self.nodes.values().filter_map(|node| node.rates.as_ref()).peekable();
         self.latest =
-            rates.peek().is_some().then(|| sum(rates.flatten().filter(|it| selects(&it.0))));
+            rates.peek().is_some().then(|| sum(rates.flatten().filter(|rate| selects(&rate.0))));
         let Some(load) = self.latest else { return };
         match self.course.last_mut().filter(|_| !self.samples.is_multiple_of(1 << self.merges)) {
             Some((_, peak)) => *peak = peak.zip(load, f64::max),
@@ -82,8 +82,11 @@ impl Meter {
         }
         self.samples += 1;
         if self.course.len() == POINTS_MAX {
-            self.course =
-                self.course.chunks(2).map(|it| (it[0].0, it[0].1.zip(it[1].1, f64::max))).collect();
+            self.course = self
+                .course
+                .chunks(2)
+                .map(|chunk| (chunk[0].0, chunk[0].1.zip(chunk[1].1, f64::max)))
+                .collect();
             self.merges += 1;
         }
     }
@@ -98,7 +101,8 @@ fn rates(
     new: &WatchStatisticsResponse,
     elapsed: Duration,
 ) -> Vec<(String, Load)> {
-    let before: HashMap<_, _> = old.containers.iter().map(|it| (&it.id, it)).collect();
+    let before: HashMap<_, _> =
+        old.containers.iter().map(|container| (&container.id, container)).collect();
     let containers = new.containers.iter().map(|new| {
         let old = before.get(&new.id).unwrap_or(&new);
         let cpus = new.cpu_nanos.saturating_sub(old.cpu_nanos) as f64
@@ -158,7 +162,10 @@ mod tests {
             meter.course[0],
             (Timestamp::from_secs(2), Load { cpus: 0.5, bytes: 0.0, requests: 10.0, errors: 1.0 })
         );
-        assert!(meter.course.len() < POINTS_MAX && meter.course.iter().any(|it| it.1.bytes > 0.0));
+        assert!(
+            meter.course.len() < POINTS_MAX
+                && meter.course.iter().any(|sample| sample.1.bytes > 0.0)
+        );
         meter.sample(|_| true, Timestamp::from_secs(90_000));
         assert_eq!(meter.latest, None);
     }

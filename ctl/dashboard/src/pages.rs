@@ -107,7 +107,7 @@ fn title(view: &View<'_>) -> String {
     match view.page {
         Page::Stack(name, _) | Page::Service(name, _) | Page::Container(name) => name.clone(),
         Page::Node(id) => {
-            view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |it| it.node.hostname())
+            view.swarm.nodes.get(id).map_or_else(|| id.to_string(), |node| node.node.hostname())
         }
         page => entry(page).to_owned(),
     }
@@ -213,7 +213,7 @@ fn containers(view: &View<'_>) -> Option<Markup> {
 
 fn sections<const N: usize>(all: [(&str, Option<Markup>); N]) -> Option<Markup> {
     all.iter()
-        .any(|it| it.1.is_some())
+        .any(|entry| entry.1.is_some())
         .then(|| html! { @for (title, table) in all { (section(title, table)) } })
 }
 

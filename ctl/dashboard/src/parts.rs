@@ -36,7 +36,7 @@ pub(crate) fn link(kind: &str, name: &str) -> Markup {
 }
 
 pub(crate) fn node_link(node: Option<&NodeView>) -> Markup {
-    html! { @if let Some(it) = node { a href={ "nodes/" (it.node.id) } { (it.node.hostname()) } } }
+    html! { @if let Some(node) = node { a href={ "nodes/" (node.node.id) } { (node.node.hostname()) } } }
 }
 
 pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Markup {

@@ -61,7 +61,10 @@ impl Server {
         let failed = |error| format!("cannot listen on 127.0.0.1:{port}: {error}");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
         Ok(Self {
-            access: listener.local_addr().and_then(|it| Access::new(it.port())).map_err(failed)?,
+            access: listener
+                .local_addr()
+                .and_then(|addr| Access::new(addr.port()))
+                .map_err(failed)?,
             listener,
             source: Rc::new(Source::new(backend).await?),
             streams: RefCell::default(),
@@ -79,7 +82,8 @@ impl Server {
     }
 
     async fn accept(&self) {
-        let (mut connections, mut http) = (FuturesUnordered::new(), http1::Builder::new());
+        let mut connections = FuturesUnordered::new();
+        let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(HEADERS_MAX);
         loop {
             let accepted = tokio::select! {
@@ -87,9 +91,10 @@ impl Server {
                 Some(_) = connections.next() => continue,
             };
             match accepted.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream)) {
-                Ok(stream) => connections.push(
-                    http.serve_connection(TokioIo::new(stream), service_fn(|it| self.respond(it))),
-                ),
+                Ok(stream) => connections.push(http.serve_connection(
+                    TokioIo::new(stream),
+                    service_fn(|request| self.respond(request)),
+                )),
                 Err(_) => tokio::time::sleep(RETRY_PAUSE / 20).await,
             }
         }
@@ -97,16 +102,19 @@ impl Server {
 
     async fn respond(&self, request: Request<Incoming>) -> Response {
         let (request, body) = request.into_parts();
-        let (query, base) = (request.uri.query().unwrap_or_default(), &self.access.base);
+        let query = request.uri.query().unwrap_or_default();
+        let base = &self.access.base;
         let path = match self.access.check(&request.method, &request.uri, &request.headers) {
             Verdict::Permitted(path) => path,
             Verdict::Refused(reason) => return text(403, reason),
             Verdict::Login => {
                 // After a link from elsewhere, a redirect would be requested without the strict cookie.
                 let head =
-                    match request.headers.get("sec-fetch-site").is_some_and(|it| it != "none") {
-                        true => head(200, "text/html").header("refresh", format!("0; url={base}")),
-                        false => head(303, "text/html").header("location", base),
+                    if request.headers.get("sec-fetch-site").is_some_and(|header| header != "none")
+                    {
+                        head(200, "text/html").header("refresh", format!("0; url={base}"))
+                    } else {
+                        head(303, "text/html").header("location", base)
                     };
                 return whole(
                     head.header("set-cookie", self.access.cookie()),
@@ -127,12 +135,16 @@ impl Server {
             (&Method::GET, _) => match path.strip_prefix("live/") {
                 Some(path) => self.stream(Page::parse(path), parameter(query, "q")),
                 None => {
-                    let (page, filter) = (Page::parse(path), parameter(query, "q"));
+                    let page = Page::parse(path);
+                    let filter = parameter(query, "q");
                     let state = self.source.subscribe().await.borrow().clone();
-                    let document =
-                        live::with_view(&self.source, &state, &page, &Feeds::new(&filter), |it| {
-                            pages::document(it, base)
-                        });
+                    let document = live::with_view(
+                        &self.source,
+                        &state,
+                        &page,
+                        &Feeds::new(&filter),
+                        |view| pages::document(view, base),
+                    );
                     html(if page == Page::Missing { 404 } else { 200 }, &document)
                 }
             },
@@ -144,8 +156,8 @@ impl Server {
     }
 
     async fn act(&self, path: &str, query: &str, body: Incoming) -> Result<Response, String> {
-        let (swarm, backend) =
-            (self.source.subscribe().await.borrow().swarm.clone(), &self.source.backend);
+        let swarm = self.source.subscribe().await.borrow().swarm.clone();
+        let backend = &self.source.backend;
         match path {
             "examine" => self.source.examine().await,
             "plan" => {
@@ -166,8 +178,7 @@ impl Server {
                         action.name
                     ));
                 }
-                let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await;
-                let content = content.map_err(|_| {
+                let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await.map_err(|_| {
                     format!("the content is incomplete or too large: a secret can have {SECRET_BYTES_MAX} bytes, a config {CONFIG_BYTES_MAX}")
                 })?;
                 limited(backend.apply(action, content.to_bytes().into())).await?;
@@ -177,13 +188,15 @@ impl Server {
     }
 
     fn stream(&self, page: Page, filter: String) -> Response {
-        let (mut streams, (place, displaced)) = (self.streams.borrow_mut(), oneshot::channel());
-        streams.retain(|it| !it.is_closed());
+        let mut streams = self.streams.borrow_mut();
+        let (place, displaced) = oneshot::channel();
+        streams.retain(|stream| !stream.is_closed());
         streams.push_back(place);
         if streams.len() > STREAMS_MAX {
             streams.pop_front();
         }
-        let (source, (sender, updates)) = (self.source.clone(), watch::channel(String::new()));
+        let source = self.source.clone();
+        let (sender, updates) = watch::channel(String::new());
         let updates = stream::unfold(updates, |mut updates| async {
             updates.changed().await.ok()?;
             let line = serde_json::Value::from(escape::text(&updates.borrow_and_update()));
@@ -198,7 +211,7 @@ impl Server {
         let events =
             updates.take_until(running).chain(stream::iter(["event: pause\ndata:\n\n".to_owned()]));
         head(200, "text/event-stream")
-            .body(StreamBody::new(events.map(|it| Ok(Frame::data(it.into()))).boxed_local()))
+            .body(StreamBody::new(events.map(|event| Ok(Frame::data(event.into()))).boxed_local()))
     }
 }
 

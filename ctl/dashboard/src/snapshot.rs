@@ -96,12 +96,12 @@ impl Snapshot {
         self.services.sort_by(|a, b| natural::order(a.name(), b.name()));
         self.secrets.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
         self.configs.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
-        self.tasks.sort_by_cached_key(|it| {
+        self.tasks.sort_by_cached_key(|task| {
             (
-                it.status.state.is_terminal(),
-                it.service_name.clone(),
-                it.slot,
-                std::cmp::Reverse(it.meta.created_at),
+                task.status.state.is_terminal(),
+                task.service_name.clone(),
+                task.slot,
+                std::cmp::Reverse(task.meta.created_at),
             )
         });
     }
@@ -111,7 +111,7 @@ impl Snapshot {
     }
 
     pub(crate) fn service(&self, name: &str) -> Option<&ServiceView> {
-        self.services.iter().find(|it| it.name() == name)
+        self.services.iter().find(|service| service.name() == name)
     }
 
     pub(crate) fn node_of(&self, task: &Task) -> Option<&NodeView> {
@@ -127,7 +127,7 @@ impl Snapshot {
     /// Whether its last status is all that is known, because its node is down.
     pub(crate) fn is_lost(&self, task: &Task) -> bool {
         !task.status.state.is_terminal()
-            && self.node_of(task).is_some_and(|it| it.node.status.state == NodeState::Down)
+            && self.node_of(task).is_some_and(|node| node.node.status.state == NodeState::Down)
     }
 
     pub(crate) fn runs(&self, task: &Task) -> bool {

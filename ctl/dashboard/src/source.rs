@@ -92,7 +92,12 @@ impl Source {
     async fn examine_on_request(&self) {
         loop {
             self.wants_examination.notified().await;
-            let last = self.examination.borrow().as_ref().filter(|it| it.1.is_ok()).map(|it| it.0);
+            let last = self
+                .examination
+                .borrow()
+                .as_ref()
+                .filter(|examination| examination.1.is_ok())
+                .map(|examination| examination.0);
             if last.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
                 self.examine().await;
             }
@@ -143,7 +148,8 @@ impl Source {
             if new.own_node != swarm.own_node || new.is_swarm() != swarm.is_swarm() {
                 self.examination.take();
             }
-            (swarm, *known) = (Rc::new(new), Some((pulse.version, Instant::now())));
+            swarm = Rc::new(new);
+            *known = Some((pulse.version, Instant::now()));
         }
         self.state.send_replace(State {
             swarm,

@@ -31,20 +31,21 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn services(&self) -> Vec<&'a ServiceView> {
-        let services = self.swarm.services.iter().filter(|it| match self.page {
-            Page::Service(name, _) => it.name() == name,
-            Page::Stack(name, _) => it.stack() == Some(name),
+        let services = self.swarm.services.iter().filter(|service| match self.page {
+            Page::Service(name, _) => service.name() == name,
+            Page::Stack(name, _) => service.stack() == Some(name),
             _ => true,
         });
         services.collect()
     }
 
     pub(crate) fn tasks(&self) -> Vec<&'a Task> {
-        let services: HashSet<_> = self.services().iter().map(|it| it.service.id).collect();
-        let tasks = self.swarm.tasks.iter().filter(|it| match self.page {
-            Page::Node(id) => it.node_id == Some(*id),
-            Page::Containers => !it.status.state.is_terminal(),
-            _ => services.contains(&it.service_id),
+        let services: HashSet<_> =
+            self.services().iter().map(|service| service.service.id).collect();
+        let tasks = self.swarm.tasks.iter().filter(|task| match self.page {
+            Page::Node(id) => task.node_id == Some(*id),
+            Page::Containers => !task.status.state.is_terminal(),
+            _ => services.contains(&task.service_id),
         });
         tasks.collect()
     }
@@ -54,7 +55,8 @@ impl<'a> View<'a> {
         match self.page {
             Page::Container(name) => Some([name.clone()].into()),
             Page::Service(..) | Page::Stack(..) => {
-                let services = self.services().into_iter().map(|it| it.service.id.to_string());
+                let services =
+                    self.services().into_iter().map(|service| service.service.id.to_string());
                 Some(self.tasks().into_iter().map(Task::container_name).chain(services).collect())
             }
             _ => None,
@@ -63,18 +65,19 @@ impl<'a> View<'a> {
 
     /// The nodes with its proxies and tasks, in this order.
     pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
-        let is_routed = self.services().iter().any(|it| it.service.spec.has_routes());
+        let is_routed = self.services().iter().any(|service| service.service.spec.has_routes());
         let busy: BTreeSet<_> = self
             .tasks()
             .iter()
-            .filter(|it| self.swarm.runs(it))
-            .filter_map(|it| it.node_id)
+            .filter(|task| self.swarm.runs(task))
+            .filter_map(|task| task.node_id)
             .collect();
-        let ready = self.swarm.nodes.values().filter(|it| it.is_ready());
-        let mut nodes: Vec<_> =
-            ready.filter(|it| (is_routed && it.has_proxy) || busy.contains(&it.node.id)).collect();
-        nodes.sort_by_key(|it| !it.has_proxy);
-        nodes.iter().map(|it| it.node.id).collect()
+        let ready = self.swarm.nodes.values().filter(|node| node.is_ready());
+        let mut nodes: Vec<_> = ready
+            .filter(|node| (is_routed && node.has_proxy) || busy.contains(&node.node.id))
+            .collect();
+        nodes.sort_by_key(|node| !node.has_proxy);
+        nodes.iter().map(|node| node.node.id).collect()
     }
 
     pub(crate) fn is_large(&self) -> bool {
@@ -83,12 +86,13 @@ impl<'a> View<'a> {
 
     pub(crate) fn needs(&self) -> Vec<Need> {
         let swarm = self.swarm;
-        let ready = swarm.nodes.values().filter(|it| it.is_ready()).map(|it| Some(it.node.id));
+        let ready =
+            swarm.nodes.values().filter(|node| node.is_ready()).map(|node| Some(node.node.id));
         let machine = |node: Option<NodeId>| Need::Machine(node.filter(|_| node != swarm.own_node));
         let history = |of| {
             vec![Need::History(
                 of,
-                self.services().iter().map(|it| it.service.meta.version.index).sum(),
+                self.services().iter().map(|service| service.service.meta.version.index).sum(),
             )]
         };
         let mut needs = match self.page {
@@ -107,34 +111,35 @@ impl<'a> View<'a> {
             Page::Overview if !self.is_large() => {
                 ready.map(Need::Statistics).chain([Need::Examination]).collect()
             }
-            Page::Containers | Page::Search => {
-                ready.filter(|it| !self.is_large() || *it == swarm.own_node).map(machine).collect()
-            }
+            Page::Containers | Page::Search => ready
+                .filter(|node| !self.is_large() || *node == swarm.own_node)
+                .map(machine)
+                .collect(),
             Page::Node(id) => ready
-                .filter(|it| *it == Some(*id))
-                .flat_map(|it| [Need::Statistics(it), machine(it)])
+                .filter(|node| *node == Some(*id))
+                .flat_map(|node| [Need::Statistics(node), machine(node)])
                 .collect(),
             _ if self.services().is_empty() => vec![],
             Page::Service(name, Tab::History) => history(Of::Service(name.clone())),
             Page::Stack(name, Tab::History) => history(Of::Stack(name.clone())),
             Page::Service(_, Tab::Logs) | Page::Stack(_, Tab::Logs) => {
                 vec![Need::Logs(LogSource::Services(
-                    self.services().iter().map(|it| it.service.id.to_string()).collect(),
+                    self.services().iter().map(|service| service.service.id.to_string()).collect(),
                 ))]
             }
             Page::Service(..) | Page::Stack(..) => self
                 .measured_nodes()
                 .into_iter()
                 .take(NODES_MAX)
-                .map(|it| Need::Statistics(Some(it)))
+                .map(|node| Need::Statistics(Some(node)))
                 .collect(),
             _ => vec![],
         };
         // Each refusal would be in the audit log.
-        needs.retain(|it| {
+        needs.retain(|need| {
             !swarm.is_reader
                 || !matches!(
-                    it,
+                    need,
                     Need::Machine(_) | Need::Examination | Need::Events { is_audit: true }
                 )
         });

@@ -80,8 +80,9 @@ mod tests {
                 command.find_subcommand(name).expect("the command exists")
             });
             let mut arguments = command.get_arguments();
-            let found = arguments.find(|found| found.get_id() == argument);
-            let found = found.unwrap_or_else(|| panic!("{path:?} has no argument {argument}"));
+            let found = arguments
+                .find(|found| found.get_id() == argument)
+                .unwrap_or_else(|| panic!("{path:?} has no argument {argument}"));
             let completer = found.get::<ArgValueCandidates>();
             assert_eq!(completer.is_some(), is_completed, "{path:?} {argument}");
         }

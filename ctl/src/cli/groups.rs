@@ -63,8 +63,8 @@ mod tests {
         let program = Cli::command();
         let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut commands: Vec<&str> = visible.map(Command::get_name).collect();
-        let grouped = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
-        let mut grouped: Vec<&str> = grouped.collect();
+        let mut grouped: Vec<&str> =
+            GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
         commands.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, commands, "GROUPS must name each command once");

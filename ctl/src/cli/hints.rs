@@ -66,7 +66,8 @@ pub(crate) fn command(word: &str) -> Option<String> {
 
 /// Returns advice for an unknown flag of `command`.
 pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
-    let has = |name: &str| command.get_arguments().any(|it| it.get_long() == Some(name));
+    let has =
+        |name: &str| command.get_arguments().any(|argument| argument.get_long() == Some(name));
     // `docker update` changes containers.
     let is_of_containers = FLAGS.iter().any(|(known, _)| *known == flag);
     if is_of_containers && command.get_name() == "update" && has("task-history-limit") {
@@ -77,8 +78,8 @@ pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
         let advice = "a container keeps its bandwidth limits: run a new one, or use 'swarmctl service update'";
         return Some(advice.to_owned());
     }
-    let of_services = FLAGS.iter().find(|(known, _)| *known == flag);
-    let of_services = of_services.map_or(flag, |(_, equivalent)| equivalent);
+    let of_services =
+        FLAGS.iter().find(|(known, _)| *known == flag).map_or(flag, |(_, equivalent)| equivalent);
     let of_run = FLAGS.iter().find(|(_, known)| *known == flag);
     let equivalents = [of_services].into_iter().chain(of_run.map(|(name, _)| *name));
     let mut advice = equivalents.filter_map(|equivalent| {

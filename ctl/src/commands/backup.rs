@@ -118,10 +118,8 @@ impl Create {
         key: &Zeroizing<Vec<u8>>,
     ) -> Result<BackupHeader, Error> {
         let is_series = self.every.is_some() || self.keep.is_some();
-        let path = match is_series {
-            true => file::with_time(file, Timestamp::now()),
-            false => file.to_owned(),
-        };
+        let path =
+            if is_series { file::with_time(file, Timestamp::now()) } else { file.to_owned() };
         let (header, state, parts) = download(host, self.images).await?;
         file::check_replaced(&path, &header.cluster_id)?;
         let content = file::encode(&header, &state);
@@ -129,8 +127,8 @@ impl Create {
         let size = if self.images {
             Box::pin(images::write(&path, &content, &header.cluster_id, key, parts)).await?
         } else {
-            let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key);
-            let encrypted = encrypted.map_err(|error| file::unusable(&path, &error))?;
+            let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key)
+                .map_err(|error| file::unusable(&path, &error))?;
             let written = files::replace(&path, &encrypted);
             written.map_err(|source| Error::File { path: path.clone(), source })?;
             encrypted.len() as u64

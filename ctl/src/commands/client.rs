@@ -109,8 +109,7 @@ fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
 
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        let file = self.output;
-        let file = file.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
+        let file = self.output.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
         let (files, advice) = match &self.docker_certs {
             Some(dir) => {
                 (DOCKER_FILES.map(|name| dir.join(name)).to_vec(), "use another directory")
@@ -132,14 +131,12 @@ impl Create {
         };
         let mut control = host.connect().await?.control();
         let response = control.create_client(request).await?.into_inner();
-        let (root, certificate) = (response.root_cert_pem, response.certificate_pem);
+        let root = response.root_cert_pem;
+        let certificate = response.certificate_pem;
         let saved = if let Some(dir) = &self.docker_certs {
             save_for_docker(dir, [&root, &certificate, &key.to_pem()])
         } else {
-            let managers = match self.managers.is_empty() {
-                true => response.managers,
-                false => self.managers,
-            };
+            let managers = if self.managers.is_empty() { response.managers } else { self.managers };
             let document = Document {
                 version: types::FormatVersion,
                 name: self.name.clone(),
@@ -192,9 +189,10 @@ impl Ls {
         let mut rows = vec![];
         for view in response.into_inner().clients {
             let client = Client::try_from(view.client.unwrap_or_default())?;
-            let expires = match client.expires_at > now {
-                true => format!("in {}", human::duration(client.expires_at.since(now))),
-                false => "expired".to_owned(),
+            let expires = if client.expires_at > now {
+                format!("in {}", human::duration(client.expires_at.since(now)))
+            } else {
+                "expired".to_owned()
             };
             let created = human::ago(now, client.created_at);
             let values = [view.id, client.name, client.role.to_string(), created, expires];

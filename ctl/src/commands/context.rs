@@ -195,8 +195,9 @@ impl Ls {
             let (role, expires, endpoint, description) = match store.read(name) {
                 Ok(document) => {
                     let identity = document.identity();
-                    let role = identity.map(|it| it.role.to_string()).unwrap_or_default();
-                    let expires = identity.map(|it| it.cert_not_after.to_string());
+                    let role =
+                        identity.map(|identity| identity.role.to_string()).unwrap_or_default();
+                    let expires = identity.map(|identity| identity.cert_not_after.to_string());
                     let endpoint = document.address();
                     (role, expires.unwrap_or_default(), endpoint, document.description)
                 }
@@ -256,10 +257,7 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     fn run(self, store: &ContextStore, current: &str) -> Result<(), Error> {
-        let names = match self.names.is_empty() {
-            true => vec![current.to_owned()],
-            false => self.names,
-        };
+        let names = if self.names.is_empty() { vec![current.to_owned()] } else { self.names };
         let mut objects = vec![];
         for name in names {
             let document = store.read(&name)?;
@@ -268,10 +266,10 @@ impl Inspect {
                 "Name": document.name,
                 "Description": document.description,
                 "Endpoint": document.address(),
-                "ClientID": identity.map(|it| it.client_id.to_string()),
-                "ClusterID": identity.map(|it| it.cluster_id.to_string()),
-                "Role": identity.map(|it| it.role.to_string()),
-                "Expires": identity.map(|it| it.cert_not_after.to_string()),
+                "ClientID": identity.map(|identity| identity.client_id.to_string()),
+                "ClusterID": identity.map(|identity| identity.cluster_id.to_string()),
+                "Role": identity.map(|identity| identity.role.to_string()),
+                "Expires": identity.map(|identity| identity.cert_not_after.to_string()),
             }));
         }
         print_objects(&objects, self.format.as_ref())

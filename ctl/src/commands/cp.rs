@@ -87,9 +87,8 @@ impl Cp {
             }
             (None, _) => Destination::stream(),
         };
-        let target = plan::plan(&copied, &existing);
-        let target =
-            target.map_err(|problem| Error::Failed(format!("{destination}: {problem}")))?;
+        let target = plan::plan(&copied, &existing)
+            .map_err(|problem| Error::Failed(format!("{destination}: {problem}")))?;
         let source = match &source {
             Location::Stream => Source::Stdin,
             Location::Local(path) => {
@@ -134,8 +133,11 @@ impl Cp {
             Location::Container { key, path } => {
                 let mut client = connection.container(key)?;
                 let get = |path: String| GetFileRequest { path };
-                let file = client.get_file(get(path.clone())).await;
-                let mut file = file.map_err(|status| named(status.into(), source))?.into_inner();
+                let mut file = client
+                    .get_file(get(path.clone()))
+                    .await
+                    .map_err(|status| named(status.into(), source))?
+                    .into_inner();
                 if self.follow_link && !file.link_target.is_empty() {
                     file = client.get_file(get(file.link_target)).await?.into_inner();
                 }
@@ -210,10 +212,11 @@ async fn copy(source: Source, sink: Sink, is_shown: bool) -> Result<u64, Error> 
         read.and(written)
     };
     tokio::pin!(copying);
-    let interrupts = signal(SignalKind::interrupt());
-    let mut interrupts = interrupts.map_err(|error| Error::Failed(error.to_string()))?;
+    let mut interrupts =
+        signal(SignalKind::interrupt()).map_err(|error| Error::Failed(error.to_string()))?;
     let mut ticks = tokio::time::interval(PROGRESS_EVERY);
-    let (mut drawn, mut is_interrupted) = (0, false);
+    let mut drawn = 0;
+    let mut is_interrupted = false;
     let result = loop {
         tokio::select! {
             result = &mut copying => break result,

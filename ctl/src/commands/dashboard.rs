@@ -39,8 +39,8 @@ impl Dashboard {
         let server = dashboard::Server::bind(self.port.unwrap_or(0), backend)
             .await
             .map_err(Error::Failed)?;
-        let (mut interrupt, mut terminate) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
         output::line(server.url())?;
         let redirect = (!self.no_open).then(|| open(&server.url())).flatten();
         output::note(match redirect {
@@ -58,7 +58,7 @@ impl Dashboard {
 
 /// All users see the arguments of a browser, so it receives a private file that leads to the address.
 fn open(url: &str) -> Option<NamedTempFile> {
-    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty());
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
     let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop)?);
     let mut file = NamedTempFile::with_suffix(".html").ok()?;

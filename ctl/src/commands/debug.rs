@@ -81,10 +81,9 @@ impl Topic {
 /// Requests the details of the local daemon. Returns the topics separately.
 async fn fetch(connection: &Connection) -> Result<(Value, GetDebugInfoResponse), Error> {
     let mut daemon = connection.daemon()?;
-    let info = daemon.get_debug_info(GetDebugInfoRequest {}).await?;
-    let info = info.into_inner();
-    let topics = serde_json::from_str(&info.json);
-    let topics = topics.map_err(|error| Error::Failed(format!("invalid response: {error}")))?;
+    let info = daemon.get_debug_info(GetDebugInfoRequest {}).await?.into_inner();
+    let topics = serde_json::from_str(&info.json)
+        .map_err(|error| Error::Failed(format!("invalid response: {error}")))?;
     Ok((topics, info))
 }
 
@@ -127,7 +126,7 @@ fn page(topic: &Value) -> String {
         };
         let header = first.keys().map(|name| words(name).to_uppercase()).collect();
         let cells = |row: &Value| -> Vec<String> {
-            row.as_object().into_iter().flatten().map(|(_, it)| cell(it)).collect()
+            row.as_object().into_iter().flatten().map(|(_, value)| cell(value)).collect()
         };
         let rows = rows.iter().map(cells);
         page.push('\n');

@@ -22,8 +22,7 @@ pub(crate) struct Diff {
 impl Diff {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut client = host.connect().await?.container(&self.container)?;
-        let responses = client.list_changes(ListChangesRequest {}).await?;
-        let mut responses = responses.into_inner();
+        let mut responses = client.list_changes(ListChangesRequest {}).await?.into_inner();
         while let Some(response) = responses.message().await? {
             for change in response.changes {
                 let kind = match change.kind() {

@@ -63,17 +63,19 @@ impl DockerCheck {
         if let Some(path) = socket {
             findings.extend(objects::check(&dockerd::read(&path).await?).await?);
         }
-        let is_refused = findings.iter().any(|it| it.verdict == Verdict::Refused);
+        let is_refused = findings.iter().any(|finding| finding.verdict == Verdict::Refused);
         let rows = findings.into_iter().map(|finding: Finding| {
-            let (kind, verdict) = (finding.kind.to_owned(), finding.verdict.as_str().to_owned());
+            let kind = finding.kind.to_owned();
+            let verdict = finding.verdict.as_str().to_owned();
             let values = [kind, finding.name, verdict, finding.details];
             row(&COLUMNS, values.map(Value::from))
         });
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)?;
-        match is_refused {
+        if is_refused {
             // The reasons are the output.
-            true => Err(Error::Several(vec![])),
-            false => Ok(()),
+            Err(Error::Several(vec![]))
+        } else {
+            Ok(())
         }
     }
 }

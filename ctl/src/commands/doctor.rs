@@ -84,10 +84,11 @@ impl Doctor {
             }
             None => output::write(&page(nodes, &findings))?,
         }
-        match findings.iter().any(|(_, finding)| finding.is_error) {
+        if findings.iter().any(|(_, finding)| finding.is_error) {
             // The errors are the output.
-            true => Err(Error::Several(vec![])),
-            false => Ok(()),
+            Err(Error::Several(vec![]))
+        } else {
+            Ok(())
         }
     }
 }
@@ -185,7 +186,8 @@ fn page(nodes: usize, findings: &[OfNode]) -> String {
         output::push_line(&mut page, line);
         output::push_line(&mut page, format!("    {remedy}"));
     }
-    let (problems, nodes) = (count(findings.len(), "problem"), count(nodes, "node"));
+    let problems = count(findings.len(), "problem");
+    let nodes = count(nodes, "node");
     output::push_line(&mut page, format!("Checked {nodes}: {problems}"));
     page
 }

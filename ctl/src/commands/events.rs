@@ -47,15 +47,16 @@ impl Events {
         let filters = self.filters.iter();
         let now = Timestamp::now();
         let request = WatchRequest {
-            filters: filters.map(|it| format!("{}={}", it.key, it.value)).collect(),
+            filters: filters.map(|filter| format!("{}={}", filter.key, filter.value)).collect(),
             after: self.after.map_or_else(String::new, |after| after.to_string()),
             since: point("since", self.since.as_deref(), now)?,
             until: point("until", self.until.as_deref(), now)?,
         };
         let mut client = host.connect().await?.events();
-        let batches = match filter.requests(EventKind::Audit) {
-            true => client.watch_audit(request).await?,
-            false => client.watch(request).await?,
+        let batches = if filter.requests(EventKind::Audit) {
+            client.watch_audit(request).await?
+        } else {
+            client.watch(request).await?
         };
         let mut batches = batches.into_inner();
         let mut last = self.after;
@@ -109,10 +110,15 @@ fn document(event: &Event) -> Value {
 /// `TIME TYPE ACTION ID (NAME=VALUE, …)`, as in Docker.
 fn line(event: &Event) -> String {
     let time = fixed_width(event.time);
-    let (kind, action, id) = (event.kind, &event.action, &event.id);
-    let attributes = event.attributes.iter();
-    let attributes = attributes.map(|(name, value)| format!("{name}={value}"));
-    let attributes = attributes.collect::<Vec<_>>().join(", ");
+    let kind = event.kind;
+    let action = &event.action;
+    let id = &event.id;
+    let attributes = event
+        .attributes
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect::<Vec<_>>()
+        .join(", ");
     let space = if id.is_empty() { "" } else { " " };
     let line = format!("{time} {kind} {action}{space}{id} ({attributes})");
     types::escape::value(&line).into_owned()
@@ -139,8 +145,9 @@ mod tests {
             EventKind::Container,
             "exec_start: echo \x1b[2J",
             "5a",
-        );
-        let event = event.with("name", "web\n").with("image", "nginx:1");
+        )
+        .with("name", "web\n")
+        .with("image", "nginx:1");
         assert_eq!(
             line(&event),
             "2023-11-14T22:13:20.120000000Z container exec_start: echo \\u001b[2J 5a (image=nginx:1, \

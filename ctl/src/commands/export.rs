@@ -29,11 +29,12 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let output = ArchiveOutput::new(self.output)?;
-        let (connection, key) = (host.connect().await?, self.container);
+        let connection = host.connect().await?;
+        let key = self.container;
         let request = ExportRequest { key: key.clone() };
         let export = async |mut client: LocalContainers| client.export(request.clone()).await;
         let (response, _) = on_its_node(&connection, &key, export).await?;
         let mut chunks = response.into_inner();
-        output.write(async || Ok(chunks.message().await?.map(|it| it.data))).await
+        output.write(async || Ok(chunks.message().await?.map(|message| message.data))).await
     }
 }

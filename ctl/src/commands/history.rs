@@ -106,8 +106,8 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
             Outcome::Unfinished if Some(view.number) == present => "in progress",
             Outcome::Unfinished => "unfinished",
         };
-        let created_at = Some(view.created_at).filter(|time| time.is_set());
-        let created_at = created_at.map(|time| time.to_string());
+        let created_at =
+            Some(view.created_at).filter(|time| time.is_set()).map(|time| time.to_string());
         let values = [
             view.number.to_string(),
             human::ago(now, view.created_at),
@@ -133,8 +133,8 @@ pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
             // Without the spec before it, all fields look new.
             let are_changes =
                 service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
-            let fields = service.fields.iter();
-            let fields = fields.filter(|change| are_changes || change.field == IMAGE_FIELD);
+            let fields =
+                service.fields.iter().filter(|change| are_changes || change.field == IMAGE_FIELD);
             listed(fields.map(field_name).collect())
         }
         (None, _) => {

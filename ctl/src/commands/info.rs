@@ -74,8 +74,8 @@ pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusRe
     let key = "self".to_owned();
     let node = control.get_node(GetNodeRequest { key }).await?.into_inner();
     let node = node.node.and_then(|view| view.node).unwrap_or_default();
-    let cluster = control.get_cluster(GetClusterRequest {}).await?;
-    let cluster = cluster.into_inner().cluster.unwrap_or_default();
+    let cluster =
+        control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster.unwrap_or_default();
     Ok(GetStatusResponse {
         state: State::Active.into(),
         node_id: node.id,
@@ -95,8 +95,8 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
     let services = control.list_services(ListServicesRequest::default()).await?;
     let networks =
         control.list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
-    let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
-    let cluster = cluster.unwrap_or_default();
+    let cluster =
+        control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster.unwrap_or_default();
     let spec = cluster.spec.unwrap_or_default();
     let grace = spec.disconnect_grace;
     let is_manager = |view: &&proto::control::NodeView| {
@@ -113,7 +113,7 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         ),
         disconnect_grace: std::time::Duration::from_nanos(grace),
         timeout_factor: cluster.timeout_factor.max(1),
-        routes: spec.routes.and_then(|it| it.try_into().ok()),
+        routes: spec.routes.and_then(|routes| routes.try_into().ok()),
         verifies_local_images: spec.verify_local_images == Some(true),
         trusted_keys: { spec.trusted_keys.into_iter() }
             .map(TryInto::try_into)
@@ -167,7 +167,7 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
 
 fn warnings(status: &GetStatusResponse) -> Vec<String> {
     let warnings = status.ignored_settings.iter();
-    warnings.map(|it| format!("WARNING: {}", it.problem)).collect()
+    warnings.map(|warning| format!("WARNING: {}", warning.problem)).collect()
 }
 
 fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
@@ -270,7 +270,7 @@ mod tests {
             "  10.0.0.1:2377",
             "WireGuard: kernel",
         ] {
-            assert!(page.lines().any(|it| it == line), "{line}: {page}");
+            assert!(page.lines().any(|shown| shown == line), "{line}: {page}");
         }
         let object = object(&manager, Some(&summary), "healthy");
         assert_eq!(object["Swarm"]["ControlAvailable"], true);

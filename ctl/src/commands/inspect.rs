@@ -55,7 +55,8 @@ enum Kind {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let (kind, with_size) = (self.kind, self.size);
+        let kind = self.kind;
+        let with_size = self.size;
         print_each(self.keys, self.format.as_ref(), async |key| match kind {
             Some(kind) => kind.find(&connection, key, with_size).await,
             None => find(&connection, key, with_size).await,
@@ -66,7 +67,8 @@ impl Inspect {
 
 /// Finds the only object with this key.
 async fn find(connection: &Connection, key: String, with_size: bool) -> Result<Value, Error> {
-    let (mut found, mut ambiguous) = (vec![], None);
+    let mut found = vec![];
+    let mut ambiguous = None;
     for kind in Kind::value_variants() {
         match kind.find(connection, key.clone(), with_size).await {
             // The name of a service also selects its only container.
@@ -101,8 +103,11 @@ fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Err
     if found.len() < 2 {
         return Ok(found.pop().map(|(_, object)| object));
     }
-    let kinds = found.iter().filter_map(|(kind, _)| kind.to_possible_value());
-    let kinds: Vec<String> = kinds.map(|kind| kind.get_name().to_owned()).collect();
+    let kinds: Vec<String> = found
+        .iter()
+        .filter_map(|(kind, _)| kind.to_possible_value())
+        .map(|kind| kind.get_name().to_owned())
+        .collect();
     Err(Error::Failed(format!(
         "{key} is ambiguous, because several objects have this name: use --type with one of {}",
         kinds.join(", ")
@@ -135,8 +140,13 @@ impl Kind {
             Self::Volume => volume::inspect::find(connection, key).await,
             Self::Service => service::inspect::find(connection, key).await,
             Self::Task => {
-                let task = connection.control().get_task(GetTaskRequest { key }).await?;
-                let task = task.into_inner().task.unwrap_or_default();
+                let task = connection
+                    .control()
+                    .get_task(GetTaskRequest { key })
+                    .await?
+                    .into_inner()
+                    .task
+                    .unwrap_or_default();
                 Ok(json(Task::try_from(task)?))
             }
             Self::Node => node::inspect::find(connection, key).await,
@@ -168,7 +178,7 @@ mod tests {
         ] {
             match (select(key, found), expected) {
                 (Ok(found), Ok(id)) => {
-                    let found = found.map(|it| it["Id"].as_str().unwrap().to_owned());
+                    let found = found.map(|object| object["Id"].as_str().unwrap().to_owned());
                     assert_eq!(found.as_deref(), id, "{key}");
                 }
                 (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),

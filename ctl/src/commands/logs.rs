@@ -38,9 +38,8 @@ impl Logs {
             // Also without a leader, this node has the logs of its containers. It follows only one at a time.
             Err(error @ Error::Refused(_)) if !options.follow || self.logs.keys().len() == 1 => {
                 let of_node = self.print_of_node(&connection, options).await;
-                of_node.map_err(|other| match other.is_missing() && !error.needs_manager() {
-                    true => error,
-                    false => other,
+                of_node.map_err(|other| {
+                    if other.is_missing() && !error.needs_manager() { error } else { other }
                 })
             }
             Err(error) => Err(error),
@@ -58,7 +57,9 @@ impl Logs {
             return Ok(());
         };
         let containers = list.into_inner().containers;
-        let is_same = |it: &&Container| !it.is_task && self.logs.keys().contains(&it.name);
+        let is_same = |container: &&Container| {
+            !container.is_task && self.logs.keys().contains(&container.name)
+        };
         match containers.iter().find(is_same) {
             None => Ok(()),
             Some(Container { name, id, .. }) => Err(Error::Failed(format!(

@@ -86,7 +86,8 @@ impl PortForward {
         };
         let mut attempts = 1;
         'attempt: loop {
-            let (mut port, mut sockets) = (ports.local, vec![]);
+            let mut port = ports.local;
+            let mut sockets = vec![];
             let mut problem = None;
             for ip in addresses {
                 let address = SocketAddr::new(*ip, port);
@@ -122,7 +123,7 @@ impl PortForward {
 /// Whether this machine does not have the address.
 fn is_missing(error: &std::io::Error) -> bool {
     let errno = Errno::from_io_error(error);
-    errno.is_some_and(|it| matches!(it, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))
+    errno.is_some_and(|errno| matches!(errno, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))
 }
 
 fn explain(address: SocketAddr, ports: Ports, error: &std::io::Error) -> Error {
@@ -148,9 +149,10 @@ enum Socket {
 
 impl Socket {
     async fn open(address: SocketAddr, is_udp: bool) -> std::io::Result<Self> {
-        match is_udp {
-            true => UdpSocket::bind(address).await.map(Self::Udp),
-            false => TcpListener::bind(address).await.map(Self::Tcp),
+        if is_udp {
+            UdpSocket::bind(address).await.map(Self::Udp)
+        } else {
+            TcpListener::bind(address).await.map(Self::Tcp)
         }
     }
 

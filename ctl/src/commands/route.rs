@@ -79,22 +79,23 @@ pub(crate) struct Ls {
 
 impl Ls {
     async fn run(self, connection: &Connection) -> Result<(), Error> {
-        let (list, now) = (list(connection, false).await?, Timestamp::now());
-        let rows = list.routes.iter().map(|it| {
+        let list = list(connection, false).await?;
+        let now = Timestamp::now();
+        let rows = list.routes.iter().map(|route| {
             let cells = [
-                it.route.name(),
-                format!("{}:{}", it.service, it.route.port),
-                format!("{}/{}", it.running_tasks, it.desired_tasks),
-                certificate(it, now),
-                it.route.tls.to_string(),
-                if it.not_after.is_set() { it.not_after.to_string() } else { String::new() },
+                route.route.name(),
+                format!("{}:{}", route.service, route.route.port),
+                format!("{}/{}", route.running_tasks, route.desired_tasks),
+                certificate(route, now),
+                route.route.tls.to_string(),
+                if route.not_after.is_set() { route.not_after.to_string() } else { String::new() },
             ];
             row(&COLUMNS, cells.map(Into::into))
         });
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
         if self.format.is_none() && !self.quiet && !list.proxies.is_empty() {
             output::text(format!("\nAddresses for DNS: {}", addresses(&list)))?;
-            if !list.proxies.iter().filter_map(|it| it.addr).all(types::node::is_public) {
+            if !list.proxies.iter().filter_map(|proxy| proxy.addr).all(types::node::is_public) {
                 output::line("Behind NAT or a load balancer, use its public address instead.")?;
             }
         }
@@ -131,11 +132,13 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     if specs.iter().any(ServiceSpec::has_routes)
         && let Ok(list) = list(connection, false).await
     {
-        for it in list.routes.iter().filter(|it| specs.iter().any(|spec| spec.name == it.service)) {
+        for status in
+            list.routes.iter().filter(|route| specs.iter().any(|spec| spec.name == route.service))
+        {
             output::note(format!(
                 "route {}, certificate: {}",
-                it.route.name(),
-                certificate(it, Timestamp::now())
+                status.route.name(),
+                certificate(status, Timestamp::now())
             ));
         }
         warn_of_proxies(&list);
@@ -153,10 +156,10 @@ async fn without_certificate(
     }
     let listed = request(connection, false).await?.into_inner();
     let mut routes = RouteList::try_from(listed)?.routes;
-    routes.retain(|it| {
-        it.route.tls != Tls::Off
-            && it.not_after <= now
-            && specs.iter().any(|spec| spec.name == it.service)
+    routes.retain(|route| {
+        route.route.tls != Tls::Off
+            && route.not_after <= now
+            && specs.iter().any(|spec| spec.name == route.service)
     });
     Ok(routes)
 }
@@ -167,8 +170,9 @@ pub(crate) async fn warn_of_certificates(
     specs: &[ServiceSpec],
 ) -> Result<(), Error> {
     let now = Timestamp::now();
-    for it in without_certificate(connection, specs, now).await? {
-        let (host, state) = (&it.route.host, certificate(&it, now));
+    for status in without_certificate(connection, specs, now).await? {
+        let host = &status.route.host;
+        let state = certificate(&status, now);
         output::note(format!("warning: {host} has no certificate ({state})"));
     }
     Ok(())
@@ -180,8 +184,9 @@ pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Resu
     loop {
         let now = Timestamp::now();
         let routes = without_certificate(connection, specs, now).await?;
-        let is_final =
-            |it: &&RouteStatus| it.route.tls != Tls::Auto || !it.certificate_problem.is_empty();
+        let is_final = |status: &&RouteStatus| {
+            status.route.tls != Tls::Auto || !status.certificate_problem.is_empty()
+        };
         if let Some(failed) = routes.iter().find(is_final) {
             return Err(Error::Failed(format!(
                 "the services run, but {} has no certificate ({}): `swarmctl doctor` shows the remedy",
@@ -214,32 +219,38 @@ pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
     let mut lines = vec![" Routes:".to_owned(), format!("  Ports: {http},{https}")];
     lines.extend(
         Some(&settings.acme_directory)
-            .filter(|it| !it.is_empty())
-            .map(|it| format!("  Authority: {it}")),
+            .filter(|directory| !directory.is_empty())
+            .map(|directory| format!("  Authority: {directory}")),
     );
-    lines.extend(settings.constraints.iter().map(|it| format!("  Constraint: {it}")));
-    lines.extend(settings.proxy.trusted_proxies.iter().map(|it| format!("  Trusted Proxy: {it}")));
+    lines.extend(
+        settings.constraints.iter().map(|constraint| format!("  Constraint: {constraint}")),
+    );
+    lines.extend(
+        settings.proxy.trusted_proxies.iter().map(|proxy| format!("  Trusted Proxy: {proxy}")),
+    );
     lines
 }
 
 /// The addresses of the nodes with a proxy.
 pub(crate) fn addresses(list: &RouteList) -> String {
-    let known =
-        list.proxies.iter().filter_map(|it| Some(format!("{} ({})", it.addr?, it.hostname)));
+    let known = list
+        .proxies
+        .iter()
+        .filter_map(|proxy| Some(format!("{} ({})", proxy.addr?, proxy.hostname)));
     known.collect::<Vec<_>>().join(", ")
 }
 
 /// The state of a route's certificate.
-pub(crate) fn certificate(it: &RouteStatus, now: Timestamp) -> String {
+pub(crate) fn certificate(status: &RouteStatus, now: Timestamp) -> String {
     let until = |time: Timestamp| match time.since(now).as_secs() / (24 * 3600) {
         days @ 2.. => format!("{days} days"),
         _ => human::duration(time.since(now)).to_lowercase(),
     };
-    let (problem, next) =
-        (&it.certificate_problem, Some(it.next_order_at).filter(|at| *at > now).map(until));
+    let problem = &status.certificate_problem;
+    let next = Some(status.next_order_at).filter(|at| *at > now).map(until);
     let attempt = next.as_ref().map(|time| format!("; next attempt in {time}")).unwrap_or_default();
-    let validity = match it.not_after {
-        _ if it.route.tls == Tls::Off => return "none".to_owned(),
+    let validity = match status.not_after {
+        _ if status.route.tls == Tls::Off => return "none".to_owned(),
         end if !end.is_set() && problem.is_empty() => return "ordering".to_owned(),
         end if !end.is_set() => return format!("failed: {problem}{attempt}"),
         end if end <= now => "expired".to_owned(),

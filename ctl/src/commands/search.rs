@@ -49,20 +49,24 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) async fn run(self) -> Result<(), Error> {
         let filters = Filters::new(&self.filters, &["is-official", "stars"])?;
-        let stars = filters.values("stars").map(str::parse::<u64>);
-        let stars = stars.collect::<Result<Vec<_>, _>>();
-        let stars = stars.map_err(|_| Error::Usage("stars must be a whole number".to_owned()))?;
+        let stars = filters
+            .values("stars")
+            .map(str::parse::<u64>)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|_| Error::Usage("stars must be a whole number".to_owned()))?;
         let (registry, text) = parts(&self.term);
         let user = credentials(registry).filter(|_| registry != DOCKER_HUB);
         let client = direct_client(registry, self.insecure);
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
-        let found = client.search(registry, text, limit, user.as_ref()).await;
-        let mut found = found.map_err(|error| Error::Failed(error.to_string()))?;
+        let mut found = client
+            .search(registry, text, limit, user.as_ref())
+            .await
+            .map_err(|error| Error::Failed(error.to_string()))?;
         found.retain(|repository| {
             filters.flag("is-official", repository.is_official)
                 && stars.iter().all(|min| repository.star_count >= *min)
         });
-        let rows = found.into_iter().map(|it| self.row(registry, it));
+        let rows = found.into_iter().map(|hit| self.row(registry, hit));
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)
     }
 
@@ -76,9 +80,10 @@ impl Search {
                 registry => format!("{registry}/{}", repository.name),
             }
             .into(),
-            match is_long {
-                true => format!("{}…", truncate(&description, DESCRIPTION_LEN - 1)),
-                false => description,
+            if is_long {
+                format!("{}…", truncate(&description, DESCRIPTION_LEN - 1))
+            } else {
+                description
             }
             .into(),
             repository.star_count.into(),

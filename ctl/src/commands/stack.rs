@@ -77,8 +77,7 @@ async fn services(
 /// The IDs of all services of a stack.
 async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>, Error> {
     let views = services(connection, stack, vec![]).await?;
-    let ids = views.into_iter().filter_map(|view| Some(view.service?.id));
-    let ids: Vec<String> = ids.collect();
+    let ids: Vec<String> = views.into_iter().filter_map(|view| Some(view.service?.id)).collect();
     if ids.is_empty() {
         Err(Error::Failed(format!("nothing found in stack: {stack}")))
     } else {

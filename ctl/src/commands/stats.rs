@@ -60,7 +60,8 @@ impl Stats {
         // By node. Others continue.
         let mut problems = BTreeMap::new();
         let mut screen = Screen::default();
-        let (mut updates, mut searches) = (interval(PERIOD), interval(SEARCH_PERIOD));
+        let mut updates = interval(PERIOD);
+        let mut searches = interval(SEARCH_PERIOD);
         loop {
             tokio::select! {
                 event = sources.next() => match event {

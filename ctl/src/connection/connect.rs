@@ -108,10 +108,9 @@ impl Host {
         let Transport::Context(document) = &self.transport else {
             return Ok(false);
         };
-        Ok(document
-            .endpoint
-            .credential()?
-            .is_some_and(|it| it.identity().role == types::access::ClientRole::Reader))
+        Ok(document.endpoint.credential()?.is_some_and(|credential| {
+            credential.identity().role == types::access::ClientRole::Reader
+        }))
     }
 
     /// The address of the daemon. `None` for remote managers.
@@ -318,8 +317,8 @@ impl Connection {
 
     /// Client for image builds on a node; `None` for the one that receives the requests.
     pub(crate) fn builds(&self, node: Option<&str>) -> Result<Builds, Error> {
-        let target = node.map(|node| Target::new(proto::NODE_KEY, node));
-        let target = target.unwrap_or(Ok(Target(None)))?;
+        let target =
+            node.map(|node| Target::new(proto::NODE_KEY, node)).unwrap_or(Ok(Target(None)))?;
         let client = BuildsClient::with_interceptor(self.channel.clone(), target);
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
@@ -435,8 +434,7 @@ where
             }
         }
     };
-    let endpoint = Endpoint::from_static("http://swarmd");
-    let endpoint = endpoint
+    let endpoint = Endpoint::from_static("http://swarmd")
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .max_frame_size(transport::tls::BULK_BYTES);
     let connector = tower::service_fn(connect);

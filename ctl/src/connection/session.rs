@@ -118,9 +118,10 @@ impl Session {
         key: &str,
         options: SessionOptions,
     ) -> Result<Self, Error> {
-        let (requests, queue) = begin(match options.has_terminal {
-            true => Request::Resize(size()),
-            false => Request::Input(Vec::new()),
+        let (requests, queue) = begin(if options.has_terminal {
+            Request::Resize(size())
+        } else {
+            Request::Input(Vec::new())
         });
         let mut request = tonic::Request::new(queue);
         let key = key
@@ -181,10 +182,7 @@ impl Session {
             tokio::select! {
                 response = self.responses.message() => {
                     if let Some(result) = self.receive(response?)? {
-                        return Ok(match self.is_detached {
-                            true => SessionEnd::Detached,
-                            false => SessionEnd::Exited(result),
-                        });
+                        return Ok(if self.is_detached { SessionEnd::Detached } else { SessionEnd::Exited(result) });
                     }
                 }
                 Ok(permit) = requests.reserve(), if !self.pending.is_empty() => {
@@ -227,17 +225,15 @@ impl Session {
     }
 
     fn print(&self, stream: Stream, bytes: &[u8]) -> Result<(), Error> {
-        match self.hidden.contains(&stream) {
-            true => Ok(()),
-            false => Ok(output::program(stream, bytes)?),
-        }
+        if self.hidden.contains(&stream) { Ok(()) } else { Ok(output::program(stream, bytes)?) }
     }
 
     /// Sends input, without the keys that detach from the program.
     fn forward(&mut self, input: &[u8]) {
-        let (input, is_detached) = match self.options.is_raw() {
-            true => self.options.detach_keys.filter(input),
-            false => (input.to_owned(), false),
+        let (input, is_detached) = if self.options.is_raw() {
+            self.options.detach_keys.filter(input)
+        } else {
+            (input.to_owned(), false)
         };
         if !input.is_empty() {
             self.input_bytes += input.len();

@@ -53,12 +53,11 @@ impl Service<Request<Body>> for ControlChannel {
 }
 
 pub(crate) fn warning(age: Duration) -> String {
-    let cause = match age.is_zero() {
-        true => "the leader does not respond".to_owned(),
-        false => {
-            let time = human::duration(age).to_lowercase();
-            format!("this manager has had no leader for {time}")
-        }
+    let cause = if age.is_zero() {
+        "the leader does not respond".to_owned()
+    } else {
+        let time = human::duration(age).to_lowercase();
+        format!("this manager has had no leader for {time}")
     };
     format!("the data can be old, because {cause}")
 }

@@ -84,7 +84,8 @@ impl ContainerFlags {
 
     /// Whether the container has standard input, and whether it has a terminal.
     pub(crate) fn streams(&self) -> (bool, bool) {
-        let (input, terminal) = (self.interactive, self.tty);
+        let input = self.interactive;
+        let terminal = self.tty;
         (input.unwrap_or_default(), terminal.unwrap_or_default())
     }
 

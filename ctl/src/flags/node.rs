@@ -104,7 +104,8 @@ pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
 /// The rows of all nodes in the order of their hostnames, and an error for each missing node.
 fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Vec<Error>) {
     results.sort_by(|a, b| natural::order(&a.0, &b.0));
-    let (mut rows, mut errors) = (vec![], vec![]);
+    let mut rows = vec![];
+    let mut errors = vec![];
     for (hostname, result) in results {
         match result {
             Ok(own) => {
@@ -135,8 +136,8 @@ mod tests {
     fn missing_nodes_are_named_next_to_the_rows_of_the_others() {
         let rows = |name: &str| Ok(vec![row(&[shown("Name", "NAME")], [name.into()])]);
         let down = Err(Error::Failed("node n3 is down".to_owned()));
-        let results = [("n10", rows("db")), ("n3", down), ("n2", rows("web"))];
-        let results = results.map(|(hostname, result)| (hostname.to_owned(), result));
+        let results = [("n10", rows("db")), ("n3", down), ("n2", rows("web"))]
+            .map(|(hostname, result)| (hostname.to_owned(), result));
         let (rows, errors) = combine(results.into());
         let columns = [shown("Node", "NODE"), shown("Name", "NAME")];
         assert_eq!(

@@ -86,7 +86,7 @@ pub(crate) fn backup_key(file: Option<&Path>, is_new: bool) -> Result<Zeroizing<
             }
         }
     }
-    while key.last().is_some_and(|it| matches!(it, b'\r' | b'\n')) {
+    while key.last().is_some_and(|byte| matches!(byte, b'\r' | b'\n')) {
         key.pop();
     }
     if key.is_empty() || (is_new && key.len() < KEY_LEN_MIN) {

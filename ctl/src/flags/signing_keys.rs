@@ -38,8 +38,7 @@ pub(crate) fn private(path: &Path) -> Result<PrivateKey, Error> {
 
 /// The ID of a key, and the images for which it is trusted.
 pub(crate) fn describe(key: &TrustedKey) -> String {
-    let scope = key.scope.value();
-    let scope = scope.map_or_else(|_| key.scope.to_string(), ToString::to_string);
+    let scope = key.scope.value().map_or_else(|_| key.scope.to_string(), ToString::to_string);
     format!("{} for {scope}", id(key))
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn objects_text(plan: &ChangePlan) -> String {
 
 fn text(plan: &ChangePlan) -> String {
     let mut page = objects_text(plan);
-    let count = |effect| plan.tasks.iter().filter(|it| it.effect == effect).count();
+    let count = |effect| plan.tasks.iter().filter(|task| task.effect == effect).count();
     if !plan.tasks.is_empty() {
         let header = ["TASK", "EFFECT", "NODE", "REASON"].map(str::to_owned);
         let mut rows = vec![header.to_vec()];
@@ -61,7 +61,7 @@ fn text(plan: &ChangePlan) -> String {
                 TaskEffect::Wait => "wait",
             };
             let cells = [&task.name, effect, &task.node, &task.reason];
-            rows.push(cells.map(|it| types::escape::value(it).into_owned()).to_vec());
+            rows.push(cells.map(|cell| types::escape::value(cell).into_owned()).to_vec());
         }
         page.push('\n');
         page.push_str(&table(&rows));
@@ -69,8 +69,10 @@ fn text(plan: &ChangePlan) -> String {
             push_line(&mut page, format!("... and {more} more: use --format json"));
         }
     }
-    let (stops, starts) = (count(TaskEffect::Stop), count(TaskEffect::Start));
-    let (waits, kept) = (count(TaskEffect::Wait), plan.kept_tasks);
+    let stops = count(TaskEffect::Stop);
+    let starts = count(TaskEffect::Start);
+    let waits = count(TaskEffect::Wait);
+    let kept = plan.kept_tasks;
     let sum = format!("\nTasks: {starts} start, {stops} stop, {waits} wait, {kept} continue.");
     page.push_str(&sum);
     page.push_str(" Nothing was changed.\n");

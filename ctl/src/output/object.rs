@@ -14,7 +14,8 @@ pub(crate) async fn print_each(
     format: Option<&Format>,
     mut find: impl AsyncFnMut(String) -> Result<Value, Error>,
 ) -> Result<(), Error> {
-    let (mut objects, mut errors) = (vec![], vec![]);
+    let mut objects = vec![];
+    let mut errors = vec![];
     for key in keys {
         match find(key).await {
             Ok(object) => objects.push(object),

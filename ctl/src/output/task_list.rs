@@ -122,9 +122,10 @@ impl TaskListOptions {
         if !self.no_trunc && !self.list.quiet {
             id.truncate(ID_LEN);
         }
-        let image = match self.no_trunc {
-            true => &*task.spec.container.image,
-            false => without_digest(&task.spec.container.image),
+        let image = if self.no_trunc {
+            &*task.spec.container.image
+        } else {
+            without_digest(&task.spec.container.image)
         };
         let state = format!(
             "{} {}",
@@ -162,9 +163,16 @@ type Trials = BTreeMap<ServiceId, Service>;
 async fn trials(connection: &Connection) -> Result<Trials, Error> {
     let filters = vec![Filter { key: "label".to_owned(), value: UPDATE_STEPS.to_owned() }];
     let list = connection.control().list_services(ListServicesRequest { filters }).await?;
-    let services = list.into_inner().services.into_iter().filter_map(|view| view.service);
-    let services = services.filter(|it| it.trial.is_some()).map(Service::try_from);
-    Ok(services.map(|it| it.map(|service| (service.id, service))).collect::<Result<_, _>>()?)
+    let services = list
+        .into_inner()
+        .services
+        .into_iter()
+        .filter_map(|view| view.service)
+        .filter(|service| service.trial.is_some())
+        .map(Service::try_from);
+    Ok(services
+        .map(|result| result.map(|service| (service.id, service)))
+        .collect::<Result<_, _>>()?)
 }
 
 /// A remark with the side of an active task in a trial, and the share of that side.

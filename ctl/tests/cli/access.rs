@@ -59,7 +59,8 @@ fn tokens_are_created_listed_shown_and_revoked() {
 fn client_context_is_imported_on_another_host() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
-    let (home, file) = (dir.path(), dir.path().join("ci.context"));
+    let home = dir.path();
+    let file = dir.path().join("ci.context");
     let output = file.display();
     let line = format!("client create ci --role operator --output {output}");
     ok(&daemon, &line);
@@ -152,8 +153,7 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
     assert!(copy.unwrap().success());
     std::fs::set_permissions(home, PermissionsExt::from_mode(0o755)).unwrap();
     let mut other = Command::new(program);
-    let denied = other.args(["-H", &daemon.host(), "doctor"]).uid(65534).output();
-    let denied = denied.unwrap();
+    let denied = other.args(["-H", &daemon.host(), "doctor"]).uid(65534).output().unwrap();
     assert_eq!((denied.status.code(), out(&denied)), (Some(1), String::new()));
     assert!(err(&denied).contains("run swarmctl as root"), "{}", err(&denied));
 }

@@ -216,8 +216,10 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
         return vec![Action::Update(service.into())];
     }
     let mut actions = vec![];
-    let rolls_back =
-        service.update_status.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
+    let rolls_back = service
+        .update_status
+        .as_ref()
+        .is_some_and(|status| status.state == UpdateState::RollbackStarted);
     if rolls_back {
         let status =
             UpdateStatus { state: UpdateState::RollbackCompleted, ..UpdateStatus::default() };

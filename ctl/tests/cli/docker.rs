@@ -4,8 +4,7 @@ use super::*;
 
 /// Runs a command line whose last argument can contain spaces, and returns its output.
 fn ok_with(daemon: &Daemon, line: &str, last: &str) -> String {
-    let output = command(daemon, line).arg(last).output();
-    let output = output.expect("swarmctl runs");
+    let output = command(daemon, line).arg(last).output().expect("swarmctl runs");
     assert!(output.status.success(), "{line} {last}: {}", err(&output));
     out(&output)
 }
@@ -70,7 +69,8 @@ fn missing_nodes_do_not_hide_others() {
 
 #[test]
 fn link_with_the_name_docker_takes_its_command_lines() {
-    let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let daemon = Daemon::start();
+    let dir = tempfile::tempdir().unwrap();
     let link = dir.path().join("docker");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_swarmctl"), &link).unwrap();
     let docker = |line: &str| {

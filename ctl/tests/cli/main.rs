@@ -105,7 +105,6 @@ fn concurrent_updates_are_all_applied() {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one table")]
 fn errors_have_message_and_exit_code() {
     let daemon = Daemon::start();
     ok(&daemon, "service create -d --name web web:1");

@@ -46,7 +46,9 @@ impl Files {
 fn backups_are_written_and_verified() {
     let daemon = Daemon::start();
     let files = Files::new();
-    let (key, wrong, file) = (files.path("key"), files.path("wrong"), files.path("swarm.backup"));
+    let key = files.path("key");
+    let wrong = files.path("wrong");
+    let file = files.path("swarm.backup");
     std::fs::write(&wrong, "battery staple\n").unwrap();
     let error = fails(&daemon, &format!("backup {file}"), 2);
     assert!(error.contains("use --key-file FILE"), "{error}");
@@ -82,12 +84,15 @@ fn backups_are_written_and_verified() {
 fn repeated_backups_replace_the_oldest_ones() {
     let daemon = Daemon::start();
     let files = Files::new();
-    let (key, series) = (files.path("key"), files.path("series.backup"));
+    let key = files.path("key");
+    let series = files.path("series.backup");
     ok(&daemon, &format!("backup --key-file {key} --keep 1 {series}"));
     let names = || {
         let entries = std::fs::read_dir(files.0.path()).unwrap().flatten();
-        let names = entries.map(|entry| entry.file_name().into_string().unwrap());
-        let names: Vec<_> = names.filter(|name| name.starts_with("series-")).collect();
+        let names: Vec<_> = entries
+            .map(|entry| entry.file_name().into_string().unwrap())
+            .filter(|name| name.starts_with("series-"))
+            .collect();
         names
     };
     let first = names();

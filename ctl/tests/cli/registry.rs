@@ -9,8 +9,7 @@ use crate::access::{home_ok, run_with_home};
 #[test]
 fn manifests_of_all_platforms_are_shown() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let registry = runtime.block_on(Registry::start(Settings::default()));
-    let registry = registry.unwrap();
+    let registry = runtime.block_on(Registry::start(Settings::default())).unwrap();
     let image = |architecture| TestImage::new().platform("linux", architecture, "");
     registry.push("team/web", "1", &image("arm64"));
     registry.push_index("team/web", "2", &[image("amd64"), image("arm64")]);
@@ -27,8 +26,8 @@ fn manifests_of_all_platforms_are_shown() {
     assert!(single["OCIManifest"]["config"].is_object(), "{single}");
     let list = inspect("", "2");
     let found = list["manifests"].as_array().unwrap();
-    let platforms = found.iter().map(|it| it["platform"]["architecture"].as_str());
-    let platforms: Vec<_> = platforms.flatten().collect();
+    let platforms: Vec<_> =
+        found.iter().filter_map(|manifest| manifest["platform"]["architecture"].as_str()).collect();
     // The first one describes how the image was built.
     assert_eq!(platforms, ["unknown", "amd64", "arm64"]);
     assert_eq!(inspect("-v", "2").as_array().unwrap().len(), 3);
@@ -39,8 +38,7 @@ fn manifests_of_all_platforms_are_shown() {
 #[test]
 fn manifest_list_combines_images_of_several_repositories() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let registry = runtime.block_on(Registry::start(Settings::default()));
-    let registry = registry.unwrap();
+    let registry = runtime.block_on(Registry::start(Settings::default())).unwrap();
     let image = |architecture| TestImage::new().platform("linux", architecture, "");
     registry.push("team/web", "amd64", &image("amd64"));
     let arm = registry.push("other/web", "arm", &image("arm"));

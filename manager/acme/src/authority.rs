@@ -29,7 +29,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
 /// Checks the address and the root of an authority, without contacting it.
 pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
     let url = &settings.acme_directory;
-    let is_https = url.parse::<Uri>().is_ok_and(|it| it.scheme_str() == Some("https"));
+    let is_https = url.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
     if !url.is_empty() && (!is_https || url.len() > URL_BYTES_MAX) {
         return Err(Error::invalid("the directory must be an https:// URL"));
     }
@@ -118,12 +118,14 @@ impl Authority {
 
     async fn terms(&self) -> Result<String, Error> {
         let request = Request::get(&self.directory).header(USER_AGENT, "swarmd").body(Bytes::new());
-        let response = self.send(request.map_err(Error::invalid)?).await;
-        let response = response.map_err(|error| Error::Unavailable(error.to_string()))?;
+        let response = self
+            .send(request.map_err(Error::invalid)?)
+            .await
+            .map_err(|error| Error::Unavailable(error.to_string()))?;
         let directory: serde_json::Value =
             serde_json::from_slice(response.body()).unwrap_or_default();
         let terms =
-            directory["meta"]["termsOfService"].as_str().filter(|it| it.len() <= URL_BYTES_MAX);
+            directory["meta"]["termsOfService"].as_str().filter(|url| url.len() <= URL_BYTES_MAX);
         Ok(terms.unwrap_or_default().to_owned())
     }
 
@@ -138,12 +140,12 @@ impl Authority {
             REQUEST_TIMEOUT,
             self.internet.request(request, self.root.clone()),
         )
-        .await;
-        let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let mut response = sent.map_err(|error| failed(failure::chain(&error)))?;
         // The library would add any number to the clock of the machine, and requires one for renewal information.
         let header = response.headers_mut().insert(RETRY_AFTER, 0.into());
-        let at = header.and_then(|it| retry_time(it.to_str().ok()?, self.system.now()));
+        let at = header.and_then(|header| retry_time(header.to_str().ok()?, self.system.now()));
         self.retry_after.store(at.unwrap_or_default().0, Ordering::Relaxed);
         match response.status() {
             status if status.is_success() || response.body().starts_with(b"{") => Ok(response),

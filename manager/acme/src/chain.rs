@@ -32,12 +32,14 @@ impl Chain {
         let leaf = key.map_err(|error| Error::Invalid(error.reason))?.cert.swap_remove(0);
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(Error::invalid)?;
         let extension = parsed.subject_alternative_name().map_err(Error::invalid)?;
-        let names =
-            extension.iter().flat_map(|it| &it.value.general_names).filter_map(|name| match name {
+        let names: Vec<String> = extension
+            .iter()
+            .flat_map(|extension| &extension.value.general_names)
+            .filter_map(|name| match name {
                 GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
                 _ => None,
-            });
-        let names: Vec<String> = names.collect();
+            })
+            .collect();
         let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         if !names.iter().any(|name| name == host || Some(name) == wildcard.as_ref()) {
             return Err(Error::Invalid(format!(
@@ -45,8 +47,8 @@ impl Chain {
             )));
         }
         let time = |at: ASN1Time| from_unix(at.timestamp());
-        let (not_before, not_after) =
-            (time(parsed.validity().not_before), time(parsed.validity().not_after));
+        let not_before = time(parsed.validity().not_before);
+        let not_after = time(parsed.validity().not_after);
         Ok(Self { not_before, not_after, leaf })
     }
 

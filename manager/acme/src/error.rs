@@ -34,10 +34,12 @@ impl From<instant_acme::Error> for Error {
     fn from(error: instant_acme::Error) -> Self {
         match error {
             instant_acme::Error::Api(problem) => {
-                let is_nonce = problem.r#type.as_ref().is_some_and(|it| it.ends_with(":badNonce"));
-                match is_nonce || matches!(problem.status, Some(429 | 500..)) {
-                    true => Self::Unavailable(detail(&problem)),
-                    false => Self::Refused(detail(&problem)),
+                let is_nonce =
+                    problem.r#type.as_ref().is_some_and(|kind| kind.ends_with(":badNonce"));
+                if is_nonce || matches!(problem.status, Some(429 | 500..)) {
+                    Self::Unavailable(detail(&problem))
+                } else {
+                    Self::Refused(detail(&problem))
                 }
             }
             instant_acme::Error::Json(_) => {

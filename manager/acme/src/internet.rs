@@ -72,7 +72,7 @@ impl Internet for HostInternet {
 
     async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
         let found = tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host((host, 0))).await;
-        found.into_iter().flatten().flatten().map(|it| it.ip()).collect()
+        found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
     }
 }
 
@@ -95,7 +95,11 @@ async fn exchange(
 ) -> io::Result<Response<Bytes>> {
     let url = std::mem::take(request.uri_mut());
     *request.uri_mut() = url.path_and_query().cloned().map(Into::into).unwrap_or_default();
-    let host = url.authority().map_or("", |it| it.as_str()).try_into().map_err(io::Error::other)?;
+    let host = url
+        .authority()
+        .map_or("", |authority| authority.as_str())
+        .try_into()
+        .map_err(io::Error::other)?;
     request.headers_mut().entry(HOST).or_insert(host);
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;

@@ -36,10 +36,12 @@ impl Issuer {
     #[boxed::future]
     pub async fn run(&self, monitor: LoopMonitor) {
         let mut watch = self.store.watch();
-        let (mut jobs, mut busy) = (JoinSet::new(), BTreeSet::new());
+        let mut jobs = JoinSet::new();
+        let mut busy = BTreeSet::new();
         let mut ended: BTreeMap<String, (Timestamp, Versions)> = BTreeMap::new();
         loop {
-            let (state, now) = (self.store.state(), self.system.now());
+            let state = self.store.state();
+            let now = self.system.now();
             let mut due = due_times(&state);
             ended.retain(|host, (at, seen)| {
                 due.contains_key(host) && *at <= now && *seen == versions(&state, host)
@@ -86,7 +88,8 @@ impl Issuer {
         while let Event::Commit(commit) = watch.next().await {
             monitor.record_run(self.system.now(), commit.version, jobs);
             let mut kinds = commit.changes.iter().map(|change| change.object().id().kind());
-            let has_account = commit.state.cluster().is_some_and(|it| it.acme_account.is_some());
+            let has_account =
+                commit.state.cluster().is_some_and(|cluster| cluster.acme_account.is_some());
             if has_account
                 && kinds
                     .any(|kind| matches!(kind, Kind::Service | Kind::Cluster | Kind::Certificate))
@@ -105,7 +108,9 @@ impl Issuer {
             drop(state);
             return Box::pin(job.run()).await;
         }
-        if let Some(old) = state.certificate(host).filter(|it| kept_until(it) <= self.system.now())
+        if let Some(old) = state
+            .certificate(host)
+            .filter(|certificate| kept_until(certificate) <= self.system.now())
         {
             let removal = Action::Remove {
                 id: ObjectId::Certificate(old.id),
@@ -123,18 +128,19 @@ fn is_needed(state: &State, host: &str) -> bool {
 
 /// A route that returns finds its certificate, its open order and its failures, and so costs no quota.
 fn kept_until(certificate: &Certificate) -> Timestamp {
-    let expiry = certificate.issued.as_ref().map(|it| it.not_after).unwrap_or_default();
+    let expiry = certificate.issued.as_ref().map(|issued| issued.not_after).unwrap_or_default();
     expiry.max(certificate.meta.updated_at.plus(Duration::from_hours(7 * 24)))
 }
 
 fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
-    let unused = state.certificates().filter(|it| !is_needed(state, &it.host));
-    let mut times: BTreeMap<_, _> = unused.map(|it| (it.host.clone(), kept_until(it))).collect();
+    let unused = state.certificates().filter(|certificate| !is_needed(state, &certificate.host));
+    let mut times: BTreeMap<_, _> =
+        unused.map(|certificate| (certificate.host.clone(), kept_until(certificate))).collect();
     if let Some(settings) = state.cluster().and_then(|cluster| cluster.acme()) {
         for (route, _) in state.routes().filter(|(route, _)| route.tls == Tls::Auto) {
             let due = state
                 .certificate(&route.host)
-                .map(|it| schedule::due_at(it, &settings.acme_directory));
+                .map(|certificate| schedule::due_at(certificate, &settings.acme_directory));
             times.insert(route.host.clone(), due.unwrap_or_default());
         }
     }
@@ -142,5 +148,8 @@ fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
 }
 
 fn versions(state: &State, host: &str) -> Versions {
-    [state.cluster().map(|it| it.meta.version), state.certificate(host).map(|it| it.meta.version)]
+    [
+        state.cluster().map(|cluster| cluster.meta.version),
+        state.certificate(host).map(|certificate| certificate.meta.version),
+    ]
 }

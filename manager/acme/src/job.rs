@@ -47,8 +47,9 @@ pub(crate) struct Job<'a> {
 
 impl<'a> Job<'a> {
     pub(crate) fn new(issuer: &'a Issuer, state: &State, host: &str) -> Result<Self, Error> {
-        let parts =
-            state.cluster().and_then(|it| Some((it, it.acme()?, it.acme_account.as_ref()?)));
+        let parts = state
+            .cluster()
+            .and_then(|cluster| Some((cluster, cluster.acme()?, cluster.acme_account.as_ref()?)));
         let (cluster, settings, account) =
             parts.ok_or_else(|| Error::invalid("the swarm has no authority"))?;
         let store_key = StoreKey::try_from(cluster.content_key.bytes())?;
@@ -59,13 +60,13 @@ impl<'a> Job<'a> {
             stored => Certificate {
                 id: stored.map_or_else(
                     || CertificateId::generate(&mut issuer.system.random()),
-                    |it| it.id,
+                    |stored| stored.id,
                 ),
-                meta: stored.map(|it| it.meta).unwrap_or_default(),
+                meta: stored.map(|stored| stored.meta).unwrap_or_default(),
                 host: host.to_owned(),
                 directory: settings.acme_directory.clone(),
                 addresses: [].into(),
-                issued: stored.and_then(|it| it.issued.clone()),
+                issued: stored.and_then(|stored| stored.issued.clone()),
                 order: None,
                 failures: Failures::default(),
             },
@@ -83,12 +84,12 @@ impl<'a> Job<'a> {
             thumbprint: account.thumbprint.clone(),
             http_port: settings.proxy.http_port,
             certificate,
-            saved: state.certificate(host).map(|it| Certificate::clone(it)),
+            saved: state.certificate(host).map(|certificate| Certificate::clone(certificate)),
         })
     }
 
     pub(crate) async fn run(mut self) -> Result<(), Error> {
-        if self.present().is_some_and(|it| it.renew_at > self.now()) {
+        if self.present().is_some_and(|issued| issued.renew_at > self.now()) {
             self.request_window().await;
         } else if self.resolve().await && self.certificate.failures.next_at <= self.now() {
             let ordered = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order())).await;
@@ -109,7 +110,10 @@ impl<'a> Job<'a> {
 
     /// The certificate of this authority.
     fn present(&self) -> Option<&Issued> {
-        self.certificate.issued.as_ref().filter(|it| it.directory == self.certificate.directory)
+        self.certificate
+            .issued
+            .as_ref()
+            .filter(|issued| issued.directory == self.certificate.directory)
     }
 
     fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
@@ -132,7 +136,8 @@ impl<'a> Job<'a> {
             let window = info.suggested_window;
             Some(from_unix(window.start.unix_timestamp())..from_unix(window.end.unix_timestamp()))
         };
-        let (window, now) = (window.await, self.now());
+        let window = window.await;
+        let now = self.now();
         if let Some(issued) = &mut self.certificate.issued {
             schedule::record_window(
                 issued,
@@ -161,7 +166,8 @@ impl<'a> Job<'a> {
     }
 
     fn record_failure(&mut self, error: &Error) {
-        let (text, now) = (failure::chain(error), self.now());
+        let text = failure::chain(error);
+        let now = self.now();
         tracing::warn!(host = self.certificate.host, error = ?text, "failed to order a certificate");
         schedule::record_failure(&mut self.certificate, text, self.authority.retry_after(), now);
         let failures = &self.certificate.failures;
@@ -197,7 +203,8 @@ impl<'a> Job<'a> {
             ask_at: self.now().plus(Duration::from_hours(1)),
             directory: self.certificate.directory.clone(),
         });
-        (self.certificate.order, self.certificate.failures) = (None, Failures::default());
+        self.certificate.order = None;
+        self.certificate.failures = Failures::default();
         Ok(())
     }
 
@@ -215,7 +222,8 @@ impl<'a> Job<'a> {
 
     /// Takes an order from any status to its chain.
     async fn complete(&self, order: &mut Order, key: &[u8]) -> Result<String, Error> {
-        let (mut handled, mut pause) = (None, POLL_MIN);
+        let mut handled = None;
+        let mut pause = POLL_MIN;
         loop {
             let status = order.state().status;
             let step = match status {
@@ -231,7 +239,8 @@ impl<'a> Job<'a> {
                 return Err(error);
             }
             sleep(self.authority.retry_after().since(self.now()).max(pause)).await;
-            (handled, pause) = (Some(status), POLL_MAX.min(2 * pause));
+            handled = Some(status);
+            pause = POLL_MAX.min(2 * pause);
             // A step is also refused if the previous leader has just taken it.
             if order.refresh().await?.status == status {
                 step?;
@@ -247,15 +256,15 @@ impl<'a> Job<'a> {
             .store
             .state()
             .routes_of_host(&self.certificate.host)
-            .all(|(it, _)| it.tls != types::route::Tls::Auto)
+            .all(|(route, _)| route.tls != types::route::Tls::Auto)
         {
             return Err(Error::Unavailable("the route was removed during the order".to_owned()));
         }
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;
-            let challenge = authorization.challenge(ChallengeType::Http01);
-            let mut challenge = challenge
+            let mut challenge = authorization
+                .challenge(ChallengeType::Http01)
                 .ok_or_else(|| Error::invalid("the authority offers no HTTP-01 challenge"))?;
             if challenge.status == ChallengeStatus::Pending {
                 challenge.set_ready().await?;
@@ -281,16 +290,19 @@ impl<'a> Job<'a> {
 
     /// True also if a firewall between the nodes hides the answer.
     async fn answers(&self, proxy: SocketAddr) -> bool {
-        let request = http::Request::get(format!(
+        let Ok(request) = http::Request::get(format!(
             "http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader"
-        ));
-        let Ok(request) = request.header(HOST, &self.certificate.host).body(Bytes::new()) else {
+        ))
+        .header(HOST, &self.certificate.host)
+        .body(Bytes::new()) else {
             return true;
         };
         let response =
             timeout(PROXY_TIMEOUT, self.issuer.internet.request(request, String::new())).await;
-        response.ok().is_none_or(|it| {
-            it.is_ok_and(|it| it.body().trim_ascii().ends_with(self.thumbprint.as_bytes()))
+        response.ok().is_none_or(|result| {
+            result.is_ok_and(|response| {
+                response.body().trim_ascii().ends_with(self.thumbprint.as_bytes())
+            })
         })
     }
 
@@ -329,10 +341,12 @@ impl<'a> Job<'a> {
 /// Why an order is invalid.
 async fn reason(order: &mut Order) -> String {
     let own = order.state().error.as_ref().map(detail);
-    let authorization = order
-        .authorizations()
-        .next()
-        .await
-        .and_then(|it| it.ok()?.challenges.iter().find_map(|it| it.error.as_ref().map(detail)));
+    let authorization = order.authorizations().next().await.and_then(|authorization| {
+        authorization
+            .ok()?
+            .challenges
+            .iter()
+            .find_map(|challenge| challenge.error.as_ref().map(detail))
+    });
     authorization.or(own).unwrap_or_else(|| "the order has expired or was refused".to_owned())
 }

@@ -16,9 +16,12 @@ const ADVANCED_FAILURES_MAX: u32 = 50;
 /// The time of the next order at this authority.
 #[must_use]
 pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
-    let issued = certificate.issued.as_ref().filter(|it| it.directory == directory);
+    let issued = certificate.issued.as_ref().filter(|issued| issued.directory == directory);
     let failures = Some(&certificate.failures).filter(|_| certificate.directory == directory);
-    issued.map(|it| it.renew_at).max(failures.map(|it| it.next_at)).unwrap_or_default()
+    issued
+        .map(|issued| issued.renew_at)
+        .max(failures.map(|failure| failure.next_at))
+        .unwrap_or_default()
 }
 
 /// The time from which there is something to do. Between failures, that is to watch the addresses.
@@ -26,8 +29,8 @@ pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
     let issued = certificate
         .issued
         .as_ref()
-        .filter(|it| it.directory == directory && certificate.directory == directory);
-    issued.map(|it| it.renew_at.min(it.ask_at)).unwrap_or_default()
+        .filter(|issued| issued.directory == directory && certificate.directory == directory);
+    issued.map(|issued| issued.renew_at.min(issued.ask_at)).unwrap_or_default()
 }
 
 pub(crate) fn record_failure(
@@ -55,7 +58,8 @@ pub(crate) fn record_failure(
         _ if now.since(failures.first_at) < 7 * DAY => later,
         _ => DAY,
     };
-    (failures.error, failures.retry_after) = (error, retry_after);
+    failures.error = error;
+    failures.retry_after = retry_after;
     failures.next_at = now.plus(delay).max(earliest(failures));
 }
 
@@ -86,7 +90,9 @@ pub(crate) fn record_window(
     random: u32,
     now: Timestamp,
 ) {
-    if let Some(window) = window.filter(|it| !it.is_empty() && it.end <= issued.not_after) {
+    if let Some(window) =
+        window.filter(|window| !window.is_empty() && window.end <= issued.not_after)
+    {
         issued.renew_at =
             window.start.plus(window.end.since(window.start) / 1000 * (random % 1000));
     }

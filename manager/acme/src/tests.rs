@@ -34,7 +34,8 @@ struct World {
 impl World {
     /// A cluster with an account and a route.
     async fn new() -> Self {
-        let (start, instant) = (Timestamp::now(), Instant::now());
+        let start = Timestamp::now();
+        let instant = Instant::now();
         let system = System::new(move || start.plus(instant.elapsed()), OsRandom);
         let authority =
             Arc::new(TestAuthority { system: system.clone(), records: Default::default() });
@@ -104,7 +105,7 @@ impl World {
             .records()
             .orders
             .iter()
-            .map(|it| it.at.since(self.start).as_secs() / unit.as_secs())
+            .map(|order| order.at.since(self.start).as_secs() / unit.as_secs())
             .collect()
     }
 }
@@ -119,11 +120,24 @@ async fn leader_lost_at_any_request_leaves_one_certificate() {
         let world = World::new().await;
         let until = world.start.plus(at.since(complete.start) + LATENCY / 2);
         world.lead(until.since(world.issuer.system.now())).await;
-        assert!(world.issuer.store.state().certificates().all(|it| it.issued.is_none()));
+        assert!(
+            world
+                .issuer
+                .store
+                .state()
+                .certificates()
+                .all(|certificate| certificate.issued.is_none())
+        );
         world.lead(MINUTE / 2).await;
         assert!(world.certificate().issued.is_some());
         assert_eq!(
-            world.authority.records().orders.iter().filter(|it| it.status != "pending").count(),
+            world
+                .authority
+                .records()
+                .orders
+                .iter()
+                .filter(|order| order.status != "pending")
+                .count(),
             1
         );
     }
@@ -140,7 +154,10 @@ async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
     let pauses: Vec<u64> = times.windows(2).map(|two| two[1] - two[0]).collect();
     let expected = [1, 5, 15, 60].into_iter().chain([360; 28]).chain([1440; 22]);
     assert_eq!(pauses.len(), 54, "{pauses:?}");
-    assert!(expected.zip(&pauses).all(|(least, it)| (least..least + 3).contains(it)), "{pauses:?}");
+    assert!(
+        expected.zip(&pauses).all(|(least, pause)| (least..least + 3).contains(pause)),
+        "{pauses:?}"
+    );
     assert_eq!(world.certificate().failures.error, "port 80 timed out");
     world.authority.records().fails_validation = false;
     world.lead(DAY).await;
@@ -188,7 +205,7 @@ async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
     world.lead(2 * DAY + 50 * MINUTE).await;
     assert_eq!(world.orders(DAY), [0, 60, 63]);
     let replaces: Vec<_> =
-        world.authority.records().orders.iter().map(|it| it.replaces.is_string()).collect();
+        world.authority.records().orders.iter().map(|order| order.replaces.is_string()).collect();
     assert_eq!(replaces, [false, false, true]);
 }
 
@@ -224,8 +241,10 @@ async fn four_orders_are_open_and_another_authority_replaces_all() {
 #[test]
 fn own_certificate_needs_its_key_and_the_host() {
     let new = || rcgen::generate_simple_self_signed(["*.Example.com".to_owned()]).unwrap();
-    let (own, other_key) = (new(), new().signing_key.serialize_pem());
-    let (chain, key) = (own.cert.pem(), own.signing_key.serialize_pem());
+    let own = new();
+    let other_key = new().signing_key.serialize_pem();
+    let chain = own.cert.pem();
+    let key = own.signing_key.serialize_pem();
     let saved_on_windows = format!("\u{feff}{}{chain}", key.trim()).replace('\n', "\r\n");
     for (pem, host, problem) in [
         (saved_on_windows, HOST, None),

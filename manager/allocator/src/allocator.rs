@@ -43,7 +43,8 @@ impl Planner for Allocator {
                     _ => None,
                 };
                 let new = node.description.as_ref();
-                self.ingress |= old.map(|it| &it.network) != new.map(|it| &it.network);
+                self.ingress |= old.map(|attachment| &attachment.network)
+                    != new.map(|attachment| &attachment.network);
             }
             Some(
                 Object::Task(_)
@@ -231,9 +232,10 @@ impl<'a> AllocationPass<'a> {
                 return Ok(addresses);
             }
         }
-        let reason = self.allocations.exhaustion(network);
-        let reason =
-            reason.unwrap_or_else(|| format!("network {} has no free address", network.spec.name));
+        let reason = self
+            .allocations
+            .exhaustion(network)
+            .unwrap_or_else(|| format!("network {} has no free address", network.spec.name));
         self.exhausted_networks.insert(network.id, reason.clone());
         Err(AllocationError::Nothing(reason))
     }

@@ -136,8 +136,12 @@ impl World {
         if task.status.state == TaskState::New {
             return format!("NEW {}", task.status.err);
         }
-        let addresses = task.attachments.iter().flat_map(|on| &on.addresses);
-        let addresses: Vec<_> = addresses.map(|net| net.addr().to_string()).collect();
+        let addresses: Vec<_> = task
+            .attachments
+            .iter()
+            .flat_map(|on| &on.addresses)
+            .map(|net| net.addr().to_string())
+            .collect();
         addresses.join(" ")
     }
 

@@ -26,8 +26,8 @@ impl AllocationPass<'_> {
                 && address_conflict::conflict(&[subnet.subnet], nodes).is_some()
         };
         // The subnets of a segment move together, because each task has one address in each of them.
-        let old = ingress.subnets.iter().filter(conflicts);
-        let old: BTreeSet<u32> = old.map(|subnet| subnet.vni).collect();
+        let old: BTreeSet<u32> =
+            ingress.subnets.iter().filter(conflicts).map(|subnet| subnet.vni).collect();
         let Some(current) = ingress.subnets.first().filter(|_| !old.is_empty()) else {
             return true;
         };

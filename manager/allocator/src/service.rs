@@ -50,8 +50,8 @@ pub(crate) fn endpoint(
     wanted.extend(round.ingress_of(service)?);
     let mut virtual_ips = vec![];
     for network in wanted {
-        let held = service.endpoint.virtual_ips.iter();
-        let held: Vec<_> = held.filter(|vip| vip.network == network.id).collect();
+        let held: Vec<_> =
+            service.endpoint.virtual_ips.iter().filter(|vip| vip.network == network.id).collect();
         if held.is_empty() {
             let addresses = round.take(network, AddressOwner::Service(service.id))?;
             virtual_ips.extend(

@@ -197,7 +197,7 @@ mod tests {
             let named = api.list_join_tokens().unwrap().remove(0).token.token;
             let tokens = [cluster.worker_token, cluster.manager_token, named];
             let sees = matches!(caller, Caller::Local | Caller::Operator);
-            assert!(tokens.iter().all(|it| it.is_empty() != sees), "{caller}");
+            assert!(tokens.iter().all(|token| token.is_empty() != sees), "{caller}");
         }
     }
 
@@ -227,7 +227,7 @@ mod tests {
         let created = api.create_secret(secret, Some(sealed.unwrap())).await;
         let secrets = [created.unwrap(), api.get_secret("db").unwrap()];
         let listed = api.list_secrets(&[]).unwrap();
-        let mut versions = secrets.iter().chain(&listed).flat_map(|it| &it.versions);
+        let mut versions = secrets.iter().chain(&listed).flat_map(|secret| &secret.versions);
         assert_eq!(versions.clone().count(), 3);
         assert!(versions.all(|version| version.data.is_empty()));
 

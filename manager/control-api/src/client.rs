@@ -198,8 +198,10 @@ mod tests {
         let fixture = Fixture::new(1, 0).await;
         let create = async |name: &str| fixture.api.create_client(new(name)).await.unwrap().view;
         let first = create("ci").await;
-        let (id, prefix) = (first.id.as_str(), &first.id.as_str()[..12]);
-        let (like_id, like_prefix) = (create(id).await, create(prefix).await);
+        let id = first.id.as_str();
+        let prefix = &first.id.as_str()[..12];
+        let like_id = create(id).await;
+        let like_prefix = create(prefix).await;
         assert_eq!(fixture.api.remove_client(prefix).await, Ok(like_prefix.id));
         assert_eq!(fixture.api.remove_client(id).await, Ok(first.id));
         assert_eq!(fixture.api.list_clients().unwrap(), [like_id]);

@@ -32,7 +32,8 @@ impl ControlApi {
         let state = self.state();
         let task = find(&state, key)?;
         let pending = || {
-            let (name, state) = (task.name(), task.status.state);
+            let name = task.name();
+            let state = task.status.state;
             Error::Precondition(format!("task {name} has no node yet: its state is {state}"))
         };
         Ok(ContainerTarget { node: task.node_id.ok_or_else(pending)?, task: Some(task.id) })
@@ -136,14 +137,14 @@ fn find<'a>(state: &'a State, key: &str) -> Result<&'a Task, Error> {
         state.service_by_name(service)
     });
     let tasks: Vec<&Task> = match service {
-        Some(service) => state.tasks_of_service(service.id).map(|it| &**it).collect(),
+        Some(service) => state.tasks_of_service(service.id).map(|task| &**task).collect(),
         None => {
-            let tasks = state.tasks().map(|it| -> &Task { it });
+            let tasks = state.tasks().map(|task| -> &Task { task });
             tasks.filter(|task| !task.is_local() && task.id.as_str().starts_with(key)).collect()
         }
     };
-    let selected = task_key::select(&tasks, key);
-    let selected = selected.map_err(|error| Error::Precondition(error.to_string()))?;
+    let selected =
+        task_key::select(&tasks, key).map_err(|error| Error::Precondition(error.to_string()))?;
     if let Some(selected) = selected {
         return Ok(selected.task);
     }
@@ -167,7 +168,8 @@ mod tests {
     #[tokio::test]
     async fn containers_are_found_on_their_node() {
         let fixture = Fixture::new(2, 1).await;
-        let (web, db) = (fixture.service("web").await, fixture.service("db").await);
+        let web = fixture.service("web").await;
+        let db = fixture.service("db").await;
         fixture.service("new").await;
         let tasks = [
             fixture.task(1 << 100, &web, 1, 2, TaskState::Running).await,

@@ -91,10 +91,7 @@ impl ControlApi {
         plain: Option<Plain>,
     ) -> Result<Arc<Content<Id>>, Error> {
         Id::check(&spec, plain.as_ref().map(|plain| plain.len()))?;
-        let key = match Id::KIND == Kind::Secret {
-            true => Some(self.store_key().await?),
-            false => None,
-        };
+        let key = if Id::KIND == Kind::Secret { Some(self.store_key().await?) } else { None };
         let vault = Vault::new(key);
         let content = self.new_content::<Id>(&self.state(), spec, plain.as_ref(), &vault)?;
         let id = content.id;
@@ -153,7 +150,8 @@ impl ControlApi {
             .collect();
         names.sort_unstable();
         names.dedup();
-        let (kind, name) = (id.kind(), &content.spec.name);
+        let kind = id.kind();
+        let name = &content.spec.name;
         let plural = if names.len() == 1 { "service" } else { "services" };
         (!names.is_empty()).then(|| {
             Error::Precondition(format!(
@@ -273,14 +271,19 @@ pub(crate) fn list<'s, Id: ContentKind + 's>(
     filters: &[Filter],
 ) -> Result<Vec<Arc<Content<Id>>>, Error> {
     let filters = Filters::new(filters, filter::CONTENT)?;
-    let selected = stored.filter(|it| {
-        crate::filter::content(&filters, &it.id.to_string(), &it.spec.name, &it.spec.labels)
+    let selected = stored.filter(|content| {
+        crate::filter::content(
+            &filters,
+            &content.id.to_string(),
+            &content.spec.name,
+            &content.spec.labels,
+        )
     });
-    Ok(selected.map(|it| Arc::new(it.without_data())).collect())
+    Ok(selected.map(|content| Arc::new(content.without_data())).collect())
 }
 
 fn uses(container: &ContainerSpec, id: ContentId) -> bool {
-    container.contents().any(|it| it.id == id)
+    container.contents().any(|content| content.id == id)
 }
 
 /// Finds the services that an update is limited to. Each must use the secret or config.
@@ -343,8 +346,9 @@ impl Batch {
             actions.push(Action::Update(Id::object(changed.clone())));
         }
         let mut services = vec![];
-        let candidates =
-            state.services().filter(|it| selected.is_none_or(|selected| selected.contains(&it.id)));
+        let candidates = state
+            .services()
+            .filter(|service| selected.is_none_or(|selected| selected.contains(&service.id)));
         for service in candidates {
             let Some(changed) = with_version(service, id, newest) else {
                 continue;
@@ -366,7 +370,7 @@ impl Batch {
 fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Service> {
     let updated = |spec: &ServiceSpec| {
         let mut uses = spec.task.container.contents();
-        uses.any(|it| it.id == id && it.version != version).then(|| {
+        uses.any(|used| used.id == id && used.version != version).then(|| {
             let mut spec = spec.clone();
             set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
             spec

@@ -41,10 +41,7 @@ impl ControlApi {
             let is_confirmed = is_worth_waiting && self.proposer.read_barrier().await.is_ok();
             *last = (number, is_confirmed);
         }
-        match last.1 {
-            true => Ok(()),
-            false => Err(Unconfirmed { age: self.status.time_without_leader() }),
-        }
+        if last.1 { Ok(()) } else { Err(Unconfirmed { age: self.status.time_without_leader() }) }
     }
 }
 

@@ -125,7 +125,9 @@ pub struct ObjectProblem {
 }
 
 fn listed(problems: &[ObjectProblem]) -> String {
-    let lines = problems.iter().map(|it| format!("{} {}: {}", it.kind, it.name, it.problem));
+    let lines = problems
+        .iter()
+        .map(|problem| format!("{} {}: {}", problem.kind, problem.name, problem.problem));
     lines.collect::<Vec<_>>().join("\n")
 }
 

@@ -95,12 +95,17 @@ mod tests {
             with_audit: true,
             ..EventQuery::default()
         };
-        let batches = watch_as(caller, query, |query| {
-            let events = all.into_iter().filter(|event| query.selects(event));
-            let events = events.map(|event| Arc::new(Recorded::new(event))).collect();
+        let batches: Vec<Batch> = watch_as(caller, query, |query| {
+            let events = all
+                .into_iter()
+                .filter(|event| query.selects(event))
+                .map(|event| Arc::new(Recorded::new(event)))
+                .collect();
             Ok::<_, Infallible>(futures::stream::iter([Batch { missed: 0, events }]).boxed())
-        });
-        let batches: Vec<Batch> = batches.unwrap().collect().await;
+        })
+        .unwrap()
+        .collect()
+        .await;
         let events = batches.iter().flat_map(|batch| &batch.events);
         events.map(|event| format!("{} {}", event.action, event.attribute("name"))).collect()
     }
@@ -125,8 +130,9 @@ mod tests {
 
     #[test]
     fn readers_do_not_see_the_labels_of_images() {
-        let event = Event::local(Timestamp(1), EventKind::Image, "pull", "5a");
-        let event = event.with("name", "web").with("owner", "alice");
+        let event = Event::local(Timestamp(1), EventKind::Image, "pull", "5a")
+            .with("name", "web")
+            .with("owner", "alice");
         let shown = for_readers(Arc::new(Recorded::new(event))).unwrap();
         assert_eq!((shown.attribute("name"), shown.attribute("owner")), ("web", ""));
     }

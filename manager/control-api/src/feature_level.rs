@@ -61,7 +61,8 @@ impl ControlApi {
 
     /// Name of another manager that does not support this level.
     fn unsupporting_manager(&self, level: u32) -> Option<String> {
-        let (state, own) = (self.state(), self.status.self_id());
+        let state = self.state();
+        let own = self.status.self_id();
         // What this manager has reported can still be from before its upgrade.
         let others = state.nodes().filter(|node| node.id != own);
         let manager = unsupporting_manager(others.map(|node| -> &Node { node }), level);

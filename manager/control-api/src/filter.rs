@@ -42,7 +42,8 @@ pub(crate) fn task(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
 /// True if the node has this ID prefix or hostname.
 fn is_node(state: &State, id: NodeId, value: &str) -> bool {
     let hostname = state.node(id).map(|node| node.hostname());
-    id.as_str().starts_with(value) || hostname.is_some_and(|it| it.eq_ignore_ascii_case(value))
+    id.as_str().starts_with(value)
+        || hostname.is_some_and(|hostname| hostname.eq_ignore_ascii_case(value))
 }
 
 /// Fails if a task filter names a node that does not exist.

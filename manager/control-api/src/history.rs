@@ -25,12 +25,13 @@ pub(crate) struct Entry {
 pub(crate) fn entries(earlier: &[Earlier], present: Entry) -> Vec<Entry> {
     let later = earlier.iter().skip(1).map(|entry| &entry.deployment);
     let pairs = earlier.iter().zip(later.chain([&present.deployment]));
-    let entries = pairs.map(|(entry, next)| Entry {
-        deployment: entry.deployment.clone(),
-        outcome: entry.outcome,
-        is_rejected: next.rejects && next.number == entry.deployment.number + 1,
-    });
-    let mut entries: Vec<Entry> = entries.collect();
+    let mut entries: Vec<Entry> = pairs
+        .map(|(entry, next)| Entry {
+            deployment: entry.deployment.clone(),
+            outcome: entry.outcome,
+            is_rejected: next.rejects && next.number == entry.deployment.number + 1,
+        })
+        .collect();
     entries.push(present);
     entries
 }
@@ -110,7 +111,8 @@ impl ControlApi {
         if check_holders(&self.state(), name).is_ok() {
             return Ok(());
         }
-        let (mut copy, options) = (spec.clone(), ImageOptions::default());
+        let mut copy = spec.clone();
+        let options = ImageOptions::default();
         let resolved = Box::pin(self.resolve_image(&mut copy, &options)).await;
         let problem = match resolved {
             Ok(_) if copy.task.image_without_registry().is_none() => return Ok(()),
@@ -185,8 +187,11 @@ pub(crate) fn find(history: &[Earlier], present: u64, number: u64) -> Result<&Ea
         return Ok(earlier);
     }
     let problem = if number == present { "is the present one" } else { "is not in the history" };
-    let numbers = history.iter().map(|earlier| earlier.deployment.number);
-    let numbers: Vec<String> = numbers.map(|number| number.to_string()).collect();
+    let numbers: Vec<String> = history
+        .iter()
+        .map(|earlier| earlier.deployment.number)
+        .map(|number| number.to_string())
+        .collect();
     let valid = if numbers.is_empty() {
         "there is no earlier one".to_owned()
     } else {

@@ -80,8 +80,7 @@ impl ControlApi {
             biased;
             // Nodes have the image, possibly since a moment ago: it is used if there is no newer one.
             _ = self.appears(|state| self.on_nodes(state, &name)) => {
-                let client = client.clone().with_single_attempt();
-                let client = client.with_connect_timeout(CONNECT_TIMEOUT_SHORT);
+                let client = client.clone().with_single_attempt().with_connect_timeout(CONNECT_TIMEOUT_SHORT);
                 let query = Box::pin(in_registry(&client, &name, credentials));
                 tokio::time::timeout(REGISTRY_TIMEOUT_SHORT, query).await
             }
@@ -144,12 +143,14 @@ impl ControlApi {
     fn on_nodes(&self, state: &State, name: &Reference) -> Option<Resolved> {
         let canonical = name.clone().without_digest().canonical();
         let is_named = |image: &&NodeImage| match name.digest() {
-            Some(digest) => image.digests.iter().any(|it| it == digest),
+            Some(digest) => image.digests.iter().any(|known| known == digest),
             None => image.names.contains(&canonical),
         };
         let this = state.node(self.status.self_id());
-        let images_here = this.and_then(|node| node.description.as_ref());
-        let mut images_here = images_here.into_iter().flat_map(|it| &it.images);
+        let mut images_here = this
+            .and_then(|node| node.description.as_ref())
+            .into_iter()
+            .flat_map(|description| &description.images);
         let image = images_here.find(is_named).or_else(|| node_images(state).find(is_named))?;
         let digest = name.digest().or(image.digests.first().map(String::as_str))?;
         Some(Resolved { digest: digest.to_owned(), platforms: vec![] })
@@ -165,9 +166,10 @@ impl ControlApi {
         let is_current = self.appears(|state| {
             let this = state.node(self.status.self_id());
             let description = this.and_then(|node| node.description.as_ref());
-            let mut images = description.into_iter().flat_map(|it| &it.images);
+            let mut images = description.into_iter().flat_map(|description| &description.images);
             let reported = images.find(|image| image.names.contains(&canonical));
-            let is_outdated = reported.is_some_and(|it| own_images(name).as_ref() != Some(&it.id));
+            let is_outdated =
+                reported.is_some_and(|reported| own_images(name).as_ref() != Some(&reported.id));
             (!is_outdated).then_some(())
         });
         // A node without a session reports nothing, and the earlier image is all that others can get.
@@ -391,8 +393,9 @@ mod tests {
             (&["386"], &["386", "amd64"]),
             (&["arm", "arm"], &[""]),
         ] {
-            let placed = for_placement(image.iter().map(|it| platform(it)).collect());
-            let placed: Vec<_> = placed.iter().map(|it| it.architecture.as_str()).collect();
+            let placed = for_placement(image.iter().map(|text| platform(text)).collect());
+            let placed: Vec<_> =
+                placed.iter().map(|platform| platform.architecture.as_str()).collect();
             assert_eq!(placed, nodes);
         }
     }

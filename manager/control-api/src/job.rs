@@ -54,12 +54,12 @@ impl JobView {
     /// The runs of a service; `None` if it is not a job.
     pub(crate) fn new(state: &State, service: &Service, now: Timestamp) -> Option<Self> {
         let status = service.job_status?;
-        let calendar = service.spec.schedule.as_ref();
-        let calendar = calendar.and_then(|schedule| Calendar::new(schedule).ok());
+        let calendar =
+            service.spec.schedule.as_ref().and_then(|schedule| Calendar::new(schedule).ok());
         Some(Self {
             active_runs: active_runs(state, service, now),
             has_failed: has_failed(state, service),
-            next_run: calendar.and_then(|it| it.after(now.max(status.scheduled_at))),
+            next_run: calendar.and_then(|calendar| calendar.after(now.max(status.scheduled_at))),
         })
     }
 }

@@ -65,8 +65,8 @@ impl ControlApi {
             let problem = format!("{expiry:?} is too short: it must be {EXPIRY_MIN:?} or more");
             return Err(Invalid::new("Expires", problem).into());
         }
-        let replaced = new.node.as_deref().map(|key| self.get_node(key));
-        let replaced = replaced.transpose()?.map(|view| view.node);
+        let replaced =
+            new.node.as_deref().map(|key| self.get_node(key)).transpose()?.map(|view| view.node);
         let (role, uses_max, expires_in) = match &replaced {
             Some(node) => (node.spec.role, Some(1), new.expires_in.or(Some(REPLACEMENT_EXPIRY))),
             None => (new.role, new.uses_max, new.expires_in),
@@ -83,7 +83,8 @@ impl ControlApi {
             };
             let tokens = &mut cluster.access.join_tokens;
             if tokens.contains_key(&name) {
-                let (what, name) = ("join token", name.clone());
+                let what = "join token";
+                let name = name.clone();
                 return Err(Error::Exists { what, name });
             }
             if tokens.len() >= TOKENS_MAX {
@@ -96,7 +97,8 @@ impl ControlApi {
                 )));
             }
             tokens.insert(name.clone(), token.clone());
-            let (name, ended) = (name.clone(), None);
+            let name = name.clone();
+            let ended = None;
             Ok(JoinTokenView { name, token, ended })
         })
         .await

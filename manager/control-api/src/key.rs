@@ -23,7 +23,9 @@ pub(crate) fn node<'a>(
         return Ok(node);
     }
     let named = state.nodes().filter(|node| {
-        node.description.as_ref().is_some_and(|it| it.hostname.eq_ignore_ascii_case(key))
+        node.description
+            .as_ref()
+            .is_some_and(|description| description.hostname.eq_ignore_ascii_case(key))
     });
     if let Some(node) = only(named, Kind::Node, key)? {
         return Ok(node);
@@ -45,7 +47,7 @@ pub(crate) fn secret<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Secret>,
     let by_id = key.parse::<SecretId>().ok().and_then(|id| state.secret(id));
     match by_id.or_else(|| state.secret_by_name(key)) {
         Some(secret) => Ok(secret),
-        None => by_prefix(state.secrets(), |it| it.id.as_str(), Kind::Secret, key),
+        None => by_prefix(state.secrets(), |object| object.id.as_str(), Kind::Secret, key),
     }
 }
 
@@ -53,7 +55,7 @@ pub(crate) fn config<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Config>,
     let by_id = key.parse::<ConfigId>().ok().and_then(|id| state.config(id));
     match by_id.or_else(|| state.config_by_name(key)) {
         Some(config) => Ok(config),
-        None => by_prefix(state.configs(), |it| it.id.as_str(), Kind::Config, key),
+        None => by_prefix(state.configs(), |object| object.id.as_str(), Kind::Config, key),
     }
 }
 

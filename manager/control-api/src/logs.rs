@@ -60,8 +60,8 @@ fn check_readable<'a>(
         Some(driver) if driver.keeps_logs() => return Ok(()),
         Some(driver) => format!("the log driver {} of {name}", driver.name),
         None => {
-            let nodes = tasks.filter_map(|task| state.node(task.node_id?)?.description.as_ref());
-            let mut nodes = nodes.peekable();
+            let mut nodes =
+                tasks.filter_map(|task| state.node(task.node_id?)?.description.as_ref()).peekable();
             if nodes.peek().is_none() || !nodes.all(|node| node.has_unreadable_logs) {
                 return Ok(());
             }

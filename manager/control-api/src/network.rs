@@ -180,8 +180,8 @@ impl ControlApi {
                     && selection.matches(&network.spec.labels, network.meta.created_at)
                     && state.check_network_removal(network.id).is_ok()
             };
-            let unused = state.networks().filter(is_unused);
-            let unused: Vec<_> = unused.take(TRANSACTION_ACTIONS_MAX).collect();
+            let unused: Vec<_> =
+                state.networks().filter(is_unused).take(TRANSACTION_ACTIONS_MAX).collect();
             if unused.is_empty() {
                 removed.sort_unstable();
                 return Ok(removed);

@@ -50,8 +50,8 @@ impl ControlApi {
         let filters = Filters::new(filters, filter::NODE)?;
         let state = self.state();
         let undeclared = self.undeclared_members(&state);
-        let nodes = state.nodes().chain(&undeclared);
-        let nodes = nodes.filter(|node| crate::filter::node(&filters, node));
+        let nodes =
+            state.nodes().chain(&undeclared).filter(|node| crate::filter::node(&filters, node));
         Ok(NodeList {
             nodes: nodes.map(|node| self.node_view(node)).collect(),
             self_id: self.status.self_id(),
@@ -147,7 +147,8 @@ impl ControlApi {
                 lost_volumes::record(&mut cluster, &state, node)?;
             }
             lost_images::record(&mut cluster, &state, node);
-            let (live, now) = (live_tasks(&state, id), self.system.now());
+            let live = live_tasks(&state, id);
+            let now = self.system.now();
             if live.len() > ORPHANS_MAX {
                 self.propose(orphan(&live[..ORPHANS_MAX], now)).await?;
                 continue;
@@ -178,7 +179,7 @@ impl ControlApi {
     async fn wait_for_release(&self, id: NodeId) {
         let mut watch = self.store.watch();
         let released = async {
-            while self.state().node(id).is_some_and(|it| is_leaving(it)) {
+            while self.state().node(id).is_some_and(|node| is_leaving(node)) {
                 watch.next().await;
             }
         };
@@ -195,7 +196,7 @@ impl ControlApi {
     }
 
     fn check_demotion(&self, state: &State, node: &Node) -> Result<(), Error> {
-        let managers = state.nodes().filter(|it| it.spec.role == NodeRole::Manager).count();
+        let managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count();
         if managers <= 1 {
             return Err(Error::Precondition(
                 "attempting to demote the last manager of the swarm".to_owned(),
@@ -205,9 +206,9 @@ impl ControlApi {
             return Ok(());
         };
         let down = |raft_id: u64| {
-            state.nodes().any(|it| {
-                matches!(it.status.state, NodeState::Down | NodeState::Disconnected)
-                    && it.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id)
+            state.nodes().any(|node| {
+                matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
+                    && node.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id)
             })
         };
         let mut others: Vec<u64> =
@@ -218,8 +219,10 @@ impl ControlApi {
         }
         // Members that were demoted or belong to no node leave the group as well.
         let stays = |raft_id: u64| {
-            let mut managers = state.nodes().filter(|it| it.spec.role == NodeRole::Manager);
-            managers.any(|it| it.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id))
+            let mut managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
+            managers.any(|manager| {
+                manager.manager_status.as_ref().is_some_and(|m| m.raft_id == raft_id)
+            })
         };
         others.retain(|raft_id| *raft_id != manager.raft_id && stays(*raft_id));
         let reachable =

@@ -48,7 +48,8 @@ impl ControlApi {
     /// # Errors
     /// Fails if the store would reject the transaction.
     pub async fn plan(&self, actions: Vec<Action>) -> Result<ChangePlan, Error> {
-        let (state, system) = (self.state(), self.system.clone());
+        let state = self.state();
+        let system = self.system.clone();
         background::blocking(move || {
             let mut ids = system.random();
             let mut simulation = Simulation::new(&state, system.now(), &mut ids);
@@ -92,7 +93,8 @@ fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan>
             continue;
         }
         seen.push(id);
-        let (old, new) = (before.object(id), after.object(id));
+        let old = before.object(id);
+        let new = after.object(id);
         let Some(object) = new.as_ref().or(old.as_ref()) else {
             continue;
         };
@@ -125,7 +127,8 @@ fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
     let replicas = spec.mode.replicas().unwrap_or_default();
     let describe = |(number, step): (usize, Step)| {
         let end = step.duration.map_or("until promoted".to_owned(), |time| format!("for {time:?}"));
-        let (share, count) = (step.share, trial::candidates(replicas, step.share));
+        let share = step.share;
+        let count = trial::candidates(replicas, step.share);
         FieldChange {
             field: format!("Trial.Step{number}"),
             old: None,
@@ -137,13 +140,13 @@ fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
 
 pub(crate) fn name(object: &Object) -> String {
     match object {
-        Object::Node(it) => it.hostname(),
-        Object::Service(it) => it.spec.name.clone(),
-        Object::Secret(it) => it.spec.name.clone(),
-        Object::Config(it) => it.spec.name.clone(),
-        Object::Network(it) => it.spec.name.clone(),
-        Object::Stack(it) => it.name.clone(),
-        Object::Certificate(it) => it.host.clone(),
+        Object::Node(node) => node.hostname(),
+        Object::Service(service) => service.spec.name.clone(),
+        Object::Secret(secret) => secret.spec.name.clone(),
+        Object::Config(config) => config.spec.name.clone(),
+        Object::Network(network) => network.spec.name.clone(),
+        Object::Stack(stack) => stack.name.clone(),
+        Object::Certificate(certificate) => certificate.host.clone(),
         Object::Task(_) | Object::Cluster(_) => object.id().text().to_owned(),
     }
 }
@@ -158,13 +161,15 @@ fn tasks(
     let mut plan = ChangePlan { objects, ..ChangePlan::default() };
     for service in services {
         let [old, new] = [before, after].map(|state| active(state, *service));
-        let stopped = old.iter().filter(|(id, _)| !new.contains_key(id));
-        let stopped = stopped.map(|(_, task)| task_plan(before, task, TaskEffect::Stop));
+        let stopped = old
+            .iter()
+            .filter(|(id, _)| !new.contains_key(id))
+            .map(|(_, task)| task_plan(before, task, TaskEffect::Stop));
         plan.tasks.extend(stopped);
         for (id, task) in &new {
             if task.node_id.is_none() || !task.holds_resources() {
                 plan.tasks.push(task_plan(after, task, TaskEffect::Wait));
-            } else if old.get(id).is_some_and(|it| it.holds_resources()) {
+            } else if old.get(id).is_some_and(|before| before.holds_resources()) {
                 plan.kept_tasks += 1;
             } else {
                 plan.tasks.push(task_plan(after, task, TaskEffect::Start));

@@ -95,8 +95,8 @@ mod tests {
         }
         api.logout_registry("reg.example").await.unwrap();
         api.logout_registry("reg.example").await.unwrap_err();
-        let left = api.list_registries().unwrap().into_iter();
-        let left: Vec<String> = left.map(|login| login.registry).collect();
+        let left: Vec<String> =
+            api.list_registries().unwrap().into_iter().map(|login| login.registry).collect();
         assert_eq!(left, ["reg.example:5000"]);
     }
 }

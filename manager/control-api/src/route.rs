@@ -25,8 +25,12 @@ impl ControlApi {
     pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
         let state = self.state();
         let mut list = route_list(&state);
-        let hosts = list.routes.iter().filter(|it| checks_dns && it.route.is_in_dns());
-        let hosts: BTreeSet<String> = hosts.map(|it| it.route.host.clone()).collect();
+        let hosts: BTreeSet<String> = list
+            .routes
+            .iter()
+            .filter(|route| checks_dns && route.route.is_in_dns())
+            .map(|route| route.route.host.clone())
+            .collect();
         let lookups = futures::stream::iter(hosts)
             .map(|host| async { (host.clone(), self.internet.resolve(host).await) });
         let found: BTreeMap<_, _> = lookups
@@ -37,7 +41,7 @@ impl ControlApi {
         for status in &mut list.routes {
             let problem = found
                 .get(&status.route.host)
-                .and_then(|it| dns_problem(&state, &status.route.host, it));
+                .and_then(|addresses| dns_problem(&state, &status.route.host, addresses));
             status.dns_problem = problem.unwrap_or_default();
         }
         list
@@ -46,14 +50,16 @@ impl ControlApi {
     /// Repeats the failed order of a host now.
     pub async fn retry_certificate(&self, host: &str) -> Result<(), Error> {
         let (host, _) = host_and_path(host).map_err(|problem| Invalid::new("Host", problem))?;
-        let (state, now) = (self.state(), self.system.now());
+        let state = self.state();
+        let now = self.system.now();
         if !state.routes_of_host(&host).any(|(route, _)| route.tls == Tls::Auto) {
             return Err(Error::Precondition(format!("{host} has no route with tls=auto")));
         }
         self.stored_cluster()?
             .acme()
             .ok_or_else(|| Error::Precondition(check::NO_AUTHORITY.to_owned()))?;
-        let Some(failed) = state.certificate(&host).filter(|it| !it.failures.error.is_empty())
+        let Some(failed) =
+            state.certificate(&host).filter(|certificate| !certificate.failures.error.is_empty())
         else {
             return Err(Error::Precondition(format!("no order for {host} has failed")));
         };
@@ -89,7 +95,7 @@ pub fn route_list(state: &State) -> RouteList {
         problem: node
             .description
             .as_ref()
-            .map(|it| it.network.proxy_problem.clone())
+            .map(|description| description.network.proxy_problem.clone())
             .unwrap_or_default(),
     });
     let mut list = RouteList { routes: routes.collect(), proxies: proxies.collect() };
@@ -98,22 +104,25 @@ pub fn route_list(state: &State) -> RouteList {
 }
 
 fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
-    let (mut validity, mut next_order_at, mut problem) = (None, None, None);
+    let mut validity = None;
+    let mut next_order_at = None;
+    let mut problem = None;
     if route.tls == Tls::Auto {
-        let (certificate, settings) =
-            (state.certificate(&route.host), state.cluster().and_then(|it| it.acme()));
-        validity =
-            certificate.and_then(|it| it.issued.as_ref()).map(|it| (it.not_before, it.not_after));
-        next_order_at = certificate
-            .zip(settings)
-            .map(|(it, settings)| schedule::order_at(it, &settings.acme_directory));
+        let certificate = state.certificate(&route.host);
+        let settings = state.cluster().and_then(|cluster| cluster.acme());
+        validity = certificate
+            .and_then(|certificate| certificate.issued.as_ref())
+            .map(|issued| (issued.not_before, issued.not_after));
+        next_order_at = certificate.zip(settings).map(|(certificate, settings)| {
+            schedule::order_at(certificate, &settings.acme_directory)
+        });
         problem = match settings {
-            Some(_) => certificate.map(|it| it.failures.error.clone()),
+            Some(_) => certificate.map(|certificate| certificate.failures.error.clone()),
             None => Some(check::NO_AUTHORITY.to_owned()),
         };
     } else {
         match check::own_chain(state, route) {
-            Ok(chain) => validity = chain.map(|it| (it.not_before, it.not_after)),
+            Ok(chain) => validity = chain.map(|chain| (chain.not_before, chain.not_after)),
             Err(error) => problem = Some(error),
         }
     }
@@ -136,11 +145,13 @@ fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<St
     if found.is_empty() {
         return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
     }
-    let validated = state.certificates().filter(|it| it.issued.is_some() && it.failures.count == 0);
+    let validated = state
+        .certificates()
+        .filter(|certificate| certificate.issued.is_some() && certificate.failures.count == 0);
     let known: BTreeSet<IpAddr> = state
         .proxy_nodes()
         .flat_map(|node| addresses_of(node))
-        .chain(validated.flat_map(|it| it.addresses.iter().copied()))
+        .chain(validated.flat_map(|certificate| certificate.addresses.iter().copied()))
         .collect();
     let has_balancer = !state.cluster()?.proxy_settings().trusted_proxies.is_empty();
     // One wrong record suffices: clients choose any, and authorities prefer AAAA.

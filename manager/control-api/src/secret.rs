@@ -54,7 +54,8 @@ impl ControlApi {
                 validate::secret(&read.spec, Some(plain.len()))?;
             }
             validate::data_size(plain.len(), SECRET_BYTES_MAX)?;
-            let (id, vault) = (read.id.into(), Vault::new(Some(self.store_key().await?)));
+            let id = read.id.into();
+            let vault = Vault::new(Some(self.store_key().await?));
             let is_newest = match read.versions.last() {
                 Some(newest) => vault.contains(id, newest, &plain)?,
                 None => false,

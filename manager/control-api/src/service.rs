@@ -129,7 +129,8 @@ impl ControlApi {
             .check_service(id, &service.spec)
             .and_then(|()| state.check_route_conflicts(id, &service.spec))
             .map_err(Error::from_check)?;
-        let (schedule, now) = (service.spec.schedule.as_ref(), self.system.now());
+        let schedule = service.spec.schedule.as_ref();
+        let now = self.system.now();
         service.job_status = service.job_status.map(|_| JobStatus::new(schedule, now));
         Ok(service)
     }
@@ -151,8 +152,7 @@ impl ControlApi {
     pub fn list_services(&self, filters: &[Filter]) -> Result<Vec<ServiceView>, Error> {
         let filters = Filters::new(filters, filter::SERVICE)?;
         let state = self.state();
-        let services = state.services();
-        let services = services.filter(|service| crate::filter::service(&filters, service));
+        let services = state.services().filter(|service| crate::filter::service(&filters, service));
         let now = self.system.now();
         let views = services.map(|service| ServiceView::with_runs(&state, service, now));
         Ok(views.collect())

@@ -65,7 +65,8 @@ impl ControlApi {
     /// # Errors
     /// [`Error::Objects`] lists everything that is invalid. Nothing changed then.
     pub async fn deploy_stack(&self, request: DeployStack) -> Result<ChangePlan, Error> {
-        let (name, dry_run) = (request.spec.name.clone(), request.dry_run);
+        let name = request.spec.name.clone();
+        let dry_run = request.dry_run;
         let has_key = !self.stored_cluster()?.content_key.is_empty();
         let mut inputs = Inputs::read(self, request).await?;
         if !dry_run && !has_key && inputs.vault.key().is_ok() {
@@ -139,7 +140,8 @@ impl ControlApi {
             if dry_run {
                 match self.with_effects(changes, actions).await {
                     Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => {
-                        (tries, attempted) = (tries + 1, Changes::default());
+                        tries += 1;
+                        attempted = Changes::default();
                         continue;
                     }
                     result => return Ok((result?, vec![])),
@@ -171,7 +173,8 @@ impl ControlApi {
         let effects = self.plan(actions).await?;
         for object in &mut plan.objects {
             let mut planned = effects.objects.iter();
-            let same = planned.find(|it| it.kind == object.kind && it.name == object.name);
+            let same =
+                planned.find(|planned| planned.kind == object.kind && planned.name == object.name);
             if let Some(same) = same.filter(|_| object.effect != ObjectEffect::Remove) {
                 object.fields.clone_from(&same.fields);
             }

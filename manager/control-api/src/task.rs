@@ -22,7 +22,9 @@ impl ControlApi {
         filters: &[Filter],
     ) -> Result<Vec<Arc<Task>>, Error> {
         let mut filters = filters.to_vec();
-        for filter in filters.iter_mut().filter(|it| it.is("node") && it.value == "self") {
+        for filter in
+            filters.iter_mut().filter(|filter| filter.is("node") && filter.value == "self")
+        {
             filter.value = self.status.self_id().to_string();
         }
         let filters = Filters::new(&filters, keys::TASK)?;

@@ -134,7 +134,8 @@ fn absent_holder(state: &State, request: MoveRequest<'_>) -> Option<String> {
             && moving.pending.contains(&node.id)
             && node.status.state != NodeState::Ready;
         waits.then(|| {
-            let (name, status) = (node.hostname(), node.status.state);
+            let name = node.hostname();
+            let status = node.status.state;
             format!("; its last move waits for node {name}, which is {status}")
         })
     })

@@ -37,7 +37,8 @@ impl Absences {
 
     /// Whether a running machine on one of these networks is expected to connect soon.
     pub(crate) fn concern(&self, networks: &BTreeSet<NetworkId>) -> bool {
-        let (state, mut since) = (self.store.state(), self.lock());
+        let state = self.store.state();
+        let mut since = self.lock();
         let now = Instant::now();
         let concerns = since.iter().any(|(node, at)| {
             now < *at + ABSENCE_MAX

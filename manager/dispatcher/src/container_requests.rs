@@ -39,8 +39,7 @@ impl Leadership {
                 "task {id} does not exist on node {hostname} any longer"
             )));
         }
-        let session = self.liveness().session(node).cloned();
-        let session = session.ok_or_else(|| {
+        let session = self.liveness().session(node).cloned().ok_or_else(|| {
             Status::unavailable(format!("node {hostname} is not connected to the leader"))
         })?;
         let random = u128::from_be_bytes(self.system.random().bytes());

@@ -108,13 +108,19 @@ impl Contents {
         let ContentId::Secret(id) = key.id else {
             return None;
         };
-        let (secret, task) = (state.secret(id)?, state.task(task)?);
+        let secret = state.secret(id)?;
+        let task = state.task(task)?;
         let seal_key = self.seal_key?;
         let service = state.service(task.service_id).map(|service| &**service);
         self.fetches.begin(key, || Fetch {
             key,
             task: task.id,
-            driver: secret.spec.driver.as_ref().map(|it| it.name.clone()).unwrap_or_default(),
+            driver: secret
+                .spec
+                .driver
+                .as_ref()
+                .map(|driver| driver.name.clone())
+                .unwrap_or_default(),
             request: Request::new(secret, service, task),
             seal_key,
         });
@@ -187,7 +193,7 @@ fn key_for(state: &State, task: &Task, key: ContentKey) -> ContentKey {
     let ContentId::Secret(id) = key.id else {
         return key;
     };
-    let has_driver = state.secret(id).is_some_and(|it| it.spec.driver.is_some());
+    let has_driver = state.secret(id).is_some_and(|secret| secret.spec.driver.is_some());
     ContentKey { task: has_driver.then_some(task.id), ..key }
 }
 

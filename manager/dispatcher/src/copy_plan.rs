@@ -166,7 +166,8 @@ impl<'a> Candidates<'a> {
         // The order is stable, so holders stay before their equals.
         nodes.sort_by_key(|node| (is_drained(node), is_worker(node)));
         let mut keepers = BTreeMap::new();
-        let (mut expected, mut complete) = (0, 0);
+        let mut expected = 0;
+        let mut complete = 0;
         for node in nodes {
             if expected < COPIES || !is_worker(node) {
                 keepers.insert(node.id, node);
@@ -191,7 +192,8 @@ fn next_workers<'a>(
     is_overdue: &impl Fn(&Node) -> bool,
 ) -> Vec<&'a Node> {
     let start = hash(digest);
-    let (mut workers, mut expected) = (vec![], 0);
+    let mut workers = vec![];
+    let mut expected = 0;
     for (_, &node) in ring.range(start..).chain(ring.range(..start)) {
         if expected == COPIES {
             break;

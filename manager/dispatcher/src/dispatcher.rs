@@ -63,7 +63,8 @@ impl Dispatcher {
             monitor.clone(),
         ));
         // The watch starts before the state is read, so that no change is missed.
-        let (watch, copy_watch) = (options.store.watch(), options.store.watch());
+        let watch = options.store.watch();
+        let copy_watch = options.store.watch();
         if shutdown.run_until_cancelled(inherit(&leadership)).await.is_some() {
             // Before the first session, whose node would otherwise release its copies for a moment.
             let mut copier = Copier::default();
@@ -84,23 +85,23 @@ impl Dispatcher {
     /// Number of nodes with a session.
     pub fn sessions(&self) -> usize {
         let leadership = self.leadership();
-        leadership.map_or(0, |it| it.liveness().sessions().count())
+        leadership.map_or(0, |leadership| leadership.liveness().sessions().count())
     }
 
     /// Whether this manager is the leader and has a session with the node.
     pub fn has_session(&self, node: NodeId) -> bool {
         let leadership = self.leadership();
-        leadership.is_some_and(|it| it.liveness().session(node).is_some())
+        leadership.is_some_and(|leadership| leadership.liveness().session(node).is_some())
     }
 
     /// The load that nodes have reported since the last call.
     pub fn take_loads(&self) -> Vec<TaskLoad> {
-        self.leadership().map_or(vec![], |it| it.loads.take())
+        self.leadership().map_or(vec![], |leadership| leadership.loads.take())
     }
 
     /// The requests that proxies have reported since the last call.
     pub fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
-        self.leadership().map_or(vec![], |it| it.loads.take_requests())
+        self.leadership().map_or(vec![], |leadership| leadership.loads.take_requests())
     }
 
     /// The current leadership, if this manager is the leader.

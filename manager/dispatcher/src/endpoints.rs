@@ -83,9 +83,10 @@ impl SentEndpoints {
         if dirty.settings {
             // The node may have become a manager, or a worker.
             dirty.nodes.extend(self.nodes.keys());
-            match derive::is_manager(state, node) {
-                true => dirty.nodes.extend(state.nodes().map(|other| other.id)),
-                false => dirty.nodes.extend(state.managers().map(|other| other.id)),
+            if derive::is_manager(state, node) {
+                dirty.nodes.extend(state.nodes().map(|other| other.id))
+            } else {
+                dirty.nodes.extend(state.managers().map(|other| other.id))
             }
         }
         let on = &on;
@@ -98,8 +99,10 @@ impl SentEndpoints {
             }
         }
         let out = &mut changes;
-        let update =
-            |id| derive::network(state, id, on).map(|it| Record::new(Change::UpdateNetwork(it)));
+        let update = |id| {
+            derive::network(state, id, on)
+                .map(|network| Record::new(Change::UpdateNetwork(network)))
+        };
         let remove = |id: NetworkId| Change::RemoveNetwork(id.to_string());
         append_changes(&mut self.networks, dirty.networks, out, update, remove);
         let update = shared.peers(state, node, on);

@@ -130,7 +130,8 @@ impl FailureDetector {
     /// Whether most gossip peers of an unresponsive node report it. Peers that are unresponsive
     /// themselves do not count.
     fn is_lost(&self, node: NodeId, silent: &BTreeSet<NodeId>, known: &impl NodeLookup) -> bool {
-        let (mut votes, mut peers) = (0, 0);
+        let mut votes = 0;
+        let mut peers = 0;
         for (by, (_, lost)) in &self.reports {
             if *by != node && !silent.contains(by) && known.is_peer(node, *by) {
                 peers += 1;
@@ -197,7 +198,8 @@ mod tests {
 
     #[test]
     fn unresponsive_node_reported_by_most_peers_is_down() {
-        let (start, five) = (Instant::now(), cluster(5));
+        let start = Instant::now();
+        let five = cluster(5);
         for (reported, is_lost) in [
             (vec![(1, &[5][..]), (2, &[5]), (3, &[5]), (4, &[])], true),
             (vec![(1, &[5]), (2, &[5]), (3, &[]), (4, &[])], false),
@@ -218,7 +220,8 @@ mod tests {
 
     #[test]
     fn responsive_node_is_not_down_despite_reports() {
-        let (start, five) = (Instant::now(), cluster(5));
+        let start = Instant::now();
+        let five = cluster(5);
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[5])]);
         let mut calls = 0;
@@ -239,7 +242,8 @@ mod tests {
 
     #[test]
     fn simultaneous_failures_are_detected() {
-        let (start, five) = (Instant::now(), cluster(5));
+        let start = Instant::now();
+        let five = cluster(5);
         let mut detector = FailureDetector::default();
         // Three nodes died after they had reported that all peers were alive.
         reports(&mut detector, &[(1, &[3, 4, 5]), (2, &[3, 4, 5]), (3, &[]), (4, &[]), (5, &[])]);
@@ -250,7 +254,8 @@ mod tests {
 
     #[test]
     fn only_reports_of_peers_count() {
-        let (start, mut five) = (Instant::now(), cluster(5));
+        let start = Instant::now();
+        let mut five = cluster(5);
         five.strangers = [1, 2, 3].into();
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[5]), (2, &[5]), (3, &[5]), (4, &[]), (5, &[5])]);
@@ -260,7 +265,8 @@ mod tests {
 
     #[test]
     fn node_without_session_requires_several_reports() {
-        let (start, mut three) = (Instant::now(), cluster(3));
+        let start = Instant::now();
+        let mut three = cluster(3);
         three.sessions.remove(&3);
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[3])]);
@@ -274,7 +280,8 @@ mod tests {
 
     #[test]
     fn reports_end_with_their_session() {
-        let (start, three) = (Instant::now(), cluster(3));
+        let start = Instant::now();
+        let three = cluster(3);
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[3])]);
         detector.forget(id(1), 7);
@@ -285,7 +292,8 @@ mod tests {
 
     #[test]
     fn suspended_manager_extends_probes() {
-        let (start, three) = (Instant::now(), cluster(3));
+        let start = Instant::now();
+        let three = cluster(3);
         let mut detector = FailureDetector::default();
         reports(&mut detector, &[(1, &[3]), (2, &[3])]);
         detector.evaluate(start, &three);

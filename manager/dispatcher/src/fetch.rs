@@ -62,8 +62,10 @@ impl Fetches {
         }
         // Removes finished calls.
         while self.running.try_join_next().is_some() {}
-        let (drivers, mailbox) = (self.drivers.clone(), self.mailbox.clone());
-        let (results, fetch) = (self.results.clone(), fetch());
+        let drivers = self.drivers.clone();
+        let mailbox = self.mailbox.clone();
+        let results = self.results.clone();
+        let fetch = fetch();
         let handle = self.running.spawn(async move {
             let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
             loop {

@@ -48,10 +48,13 @@ impl Copier {
 
     /// Replaces the plan, and notifies the sessions of nodes whose copies have changed.
     pub(crate) fn plan(&mut self, leadership: &Leadership) {
-        let (state, previous) = (leadership.store.state(), leadership.copy_plan());
+        let state = leadership.store.state();
+        let previous = leadership.copy_plan();
         let orders = self.ordered_at.iter();
-        let overdue = orders.filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
-        let overdue: BTreeSet<CopyKey> = overdue.map(|(key, _)| key.clone()).collect();
+        let overdue: BTreeSet<CopyKey> = orders
+            .filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER)
+            .map(|(key, _)| key.clone())
+            .collect();
         let size = state.images_without_registry().count();
         let plan = without_delaying_raft(size, || CopyPlan::new(&state, &previous, &overdue));
         let plan = Arc::new(plan);
@@ -67,7 +70,8 @@ impl Copier {
     }
 
     fn permit(&mut self, leadership: &Leadership, state: &State, plan: &CopyPlan) {
-        let (before, now) = (std::mem::take(self), Instant::now());
+        let before = std::mem::take(self);
+        let now = Instant::now();
         for (key, copy) in plan.downloads() {
             let (reader, digest) = &key;
             for &(source, _) in &copy.sources {

@@ -52,7 +52,7 @@ impl ImageSources {
         });
         downloads.remove(&node);
         let children = |of: NodeId| {
-            let children = downloads.values().filter(|it| it.parent == Some(of));
+            let children = downloads.values().filter(|download| download.parent == Some(of));
             children.count()
         };
         let candidates = holders
@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn one_node_uses_the_registry_and_the_others_form_a_tree() {
-        let (mut sources, now) = (ImageSources::default(), Instant::now());
+        let mut sources = ImageSources::default();
+        let now = Instant::now();
         let mut select =
             |number| sources.select("web", node(number), &nodes(&[]), &nodes(&[]), now);
         let selected: Vec<Source> = (1..=7).map(&mut select).collect();
@@ -125,7 +126,8 @@ mod tests {
 
     #[test]
     fn nodes_with_the_image_are_preferred_to_the_registry() {
-        let (mut sources, now) = (ImageSources::default(), Instant::now());
+        let mut sources = ImageSources::default();
+        let now = Instant::now();
         let holders = nodes(&[8, 9]);
         let source = sources.select("web", node(1), &nodes(&[]), &holders, now);
         assert_eq!(source, Source::Node(node(8)));
@@ -137,7 +139,8 @@ mod tests {
 
     #[test]
     fn sources_have_no_cycles() {
-        let (mut sources, now) = (ImageSources::default(), Instant::now());
+        let mut sources = ImageSources::default();
+        let now = Instant::now();
         let none = nodes(&[]);
         for number in 1..=3 {
             sources.select("web", node(number), &none, &none, now);
@@ -152,7 +155,8 @@ mod tests {
 
     #[test]
     fn downloads_without_result_expire() {
-        let (mut sources, now) = (ImageSources::default(), Instant::now());
+        let mut sources = ImageSources::default();
+        let now = Instant::now();
         let none = nodes(&[]);
         sources.select("web", node(1), &none, &none, now);
         let later = now + DOWNLOAD_TIMEOUT;

@@ -77,7 +77,7 @@ fn keeps_last_copy(state: &State, node: NodeId, image: &NodeImage) -> bool {
     !state.nodes().any(|other| {
         other.status.state == NodeState::Ready
             && other.id != node
-            && other.description.as_ref().is_some_and(|it| has_image(&it.images))
+            && other.description.as_ref().is_some_and(|description| has_image(&description.images))
             && rank(other.id) < own
     })
 }

@@ -38,8 +38,13 @@ impl Leadership {
         let mut source =
             wire::ImageSource { task_id: request.task_id.clone(), ..wire::ImageSource::default() };
         if !request.unused_images.is_empty() {
-            let images = request.unused_images.iter().take(NODE_IMAGES_MAX);
-            let images: Vec<NodeImage> = images.cloned().map(Into::into).collect();
+            let images: Vec<NodeImage> = request
+                .unused_images
+                .iter()
+                .take(NODE_IMAGES_MAX)
+                .cloned()
+                .map(Into::into)
+                .collect();
             let plan = self.copy_plan();
             source.removable_images = image_use::removable(&state, node, &images, plan.of(node));
             return Some(source);
@@ -60,8 +65,8 @@ impl Leadership {
             source.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
             return Some(source);
         }
-        let failed = request.failed_node_ids.iter();
-        let failed: BTreeSet<NodeId> = failed.filter_map(|id| id.parse().ok()).collect();
+        let failed: BTreeSet<NodeId> =
+            request.failed_node_ids.iter().filter_map(|id| id.parse().ok()).collect();
         // Without a digest, another node can have another image of this name.
         let other = image.digest().and_then(|digest| self.other_node(&state, digest, node, failed));
         match other {
@@ -152,7 +157,7 @@ fn holders<'a>(state: &'a State, digest: &'a str) -> impl Iterator<Item = (NodeI
     let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready);
     ready.filter_map(move |node| {
         let mut images = node.description.as_ref()?.images.iter();
-        let image = images.find(|image| image.digests.iter().any(|it| it == digest))?;
+        let image = images.find(|image| image.digests.iter().any(|known| known == digest))?;
         Some((node.id, image))
     })
 }
@@ -173,7 +178,7 @@ fn credentials(
             || matches!(tried, Ok(ImageName::Reference(name)) if name.domain() == image.domain())
     });
     let of_service = service.map(|service| &service.registry_auth);
-    let (sealed, context): (&SecretBytes, _) = match of_service.filter(|it| !it.is_empty()) {
+    let (sealed, context): (&SecretBytes, _) = match of_service.filter(|hint| !hint.is_empty()) {
         Some(sealed) => (sealed, Service::registry_context(task.service_id)),
         None => {
             let login = cluster.access.registries.get(image.domain())?;

@@ -271,7 +271,7 @@ impl Leadership {
         } else {
             let audiences = self.audiences();
             let networks = marked.networks.iter();
-            networks.flat_map(|it| audiences.of(*it)).for_each(mark);
+            networks.flat_map(|network| audiences.of(*network)).for_each(mark);
         }
     }
 

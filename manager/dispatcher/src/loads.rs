@@ -43,14 +43,14 @@ impl Loads {
         }
         let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         for mut report in message.reports.into_iter().flat_map(RequestReport::try_from) {
-            if state.service(report.service).and_then(|it| it.counted_since())
+            if state.service(report.service).and_then(|service| service.counted_since())
                 != Some(report.counted_since)
             {
                 continue;
             }
             if let Some(sum) = sums
                 .get(&(node, report.service))
-                .filter(|it| it.counted_since == report.counted_since)
+                .filter(|sum| sum.counted_since == report.counted_since)
             {
                 report.elapsed = report.elapsed.saturating_add(sum.elapsed);
                 report.counts = report.counts.zip(sum.counts, u64::saturating_add);
@@ -85,10 +85,11 @@ impl MeasuredTasks {
             let service = state.service(task.service_id);
             task.node_id == Some(node)
                 && task.is_runnable()
-                && service.is_some_and(|it| it.scaling.is_some())
+                && service.is_some_and(|service| service.scaling.is_some())
         };
-        let is_changed =
-            |id: &TaskId| self.0.contains(id) != state.task(*id).is_some_and(|it| is_measured(it));
+        let is_changed = |id: &TaskId| {
+            self.0.contains(id) != state.task(*id).is_some_and(|task| is_measured(task))
+        };
         if dirty.is_some_and(|tasks| !tasks.iter().any(is_changed)) {
             return None;
         }
@@ -121,15 +122,18 @@ mod tests {
             task.node_id = Some(NodeId::from_number(number));
             actions.push(Action::Create(task.into()));
         }
-        let (mut state, now) = (State::default(), Timestamp(1));
+        let mut state = State::default();
+        let now = Timestamp(1);
         state.apply(Version { index: 1 }, &Transaction { now, actions }).unwrap();
         state
     }
 
     #[test]
     fn nodes_report_only_their_own_tasks_with_autoscaling() {
-        let (node, tasks) = (NodeId::from_number(1), [1, 2].map(TaskId::from_number));
-        let (loads, mut measured) = (Loads::default(), MeasuredTasks::default());
+        let node = NodeId::from_number(1);
+        let tasks = [1, 2].map(TaskId::from_number);
+        let loads = Loads::default();
+        let mut measured = MeasuredTasks::default();
         assert_eq!(measured.update(&state(""), node, None), None);
         let dirty = BTreeSet::from(tasks);
         let request = measured.update(&state("max=2,cpu=1"), node, Some(&dirty));
@@ -137,7 +141,7 @@ mod tests {
 
         let nano_cpus = tasks.map(|task| (task.to_string(), 7)).into();
         loads.add(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
-        assert_eq!(loads.take().iter().map(|it| it.task).collect::<Vec<_>>(), [tasks[0]]);
+        assert_eq!(loads.take().iter().map(|load| load.task).collect::<Vec<_>>(), [tasks[0]]);
         let request = measured.update(&state(""), node, Some(&dirty));
         assert_eq!(request, Some(wire::MeasureTasks::default()));
     }

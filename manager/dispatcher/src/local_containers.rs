@@ -56,9 +56,10 @@ async fn attach_all(
     node: NodeId,
     message: wire::ConnectedContainers,
 ) -> Result<wire::ContainersAttached, Status> {
-    let containers = message.containers.into_iter();
-    let containers = containers.map(ConnectedContainer::try_from);
-    let containers: Vec<ConnectedContainer> = containers
+    let containers: Vec<ConnectedContainer> = message
+        .containers
+        .into_iter()
+        .map(ConnectedContainer::try_from)
         .collect::<Result<_, _>>()
         .map_err(|error| Status::invalid_argument(format!("invalid local container: {error}")))?;
     remove_others(leadership, node, &containers).await?;
@@ -85,7 +86,7 @@ pub(crate) async fn remove_others(
     node: NodeId,
     containers: &[ConnectedContainer],
 ) -> Result<(), Status> {
-    let known: BTreeSet<TaskId> = containers.iter().map(|it| it.id).collect();
+    let known: BTreeSet<TaskId> = containers.iter().map(|container| container.id).collect();
     loop {
         let state = leadership.store.state();
         let tasks = state.tasks_on_node(node);
@@ -110,9 +111,8 @@ fn check(index: usize, container: &ConnectedContainer) -> Result<(), String> {
         ));
     }
     let networks = container.networks.iter();
-    let names = networks.flat_map(|network| &network.aliases);
-    let mut names = names.chain([&container.name]);
-    let most = container.networks.iter().map(|it| it.aliases.len()).max();
+    let mut names = networks.flat_map(|network| &network.aliases).chain([&container.name]);
+    let most = container.networks.iter().map(|network| network.aliases.len()).max();
     if most.unwrap_or_default().max(container.networks.len()) > NAMES_MAX {
         return Err(format!("it has more than {NAMES_MAX} networks or aliases"));
     }
@@ -179,7 +179,8 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
         }
     }
     let before = stored.map_or(&[][..], |task| &task.attachments);
-    let (mut kept, mut new) = (vec![], vec![]);
+    let mut kept = vec![];
+    let mut new = vec![];
     for requested in &container.networks {
         let network = find(state, &requested.network)?;
         let is_met = |one: &&NetworkAttachment| is_met(one, network.id, requested);
@@ -191,10 +192,7 @@ fn plan(state: &State, node: NodeId, container: &ConnectedContainer) -> Result<P
     let others = before.iter().filter(|one| !kept.contains(one));
     actions.extend(others.map(|one| Action::TaskDisconnect { task: id, network: one.network }));
     actions.extend(new.into_iter().map(|attachment| Action::TaskConnect { task: id, attachment }));
-    Ok(match actions.is_empty() {
-        true => Plan::Attached(kept),
-        false => Plan::Change(actions),
-    })
+    Ok(if actions.is_empty() { Plan::Attached(kept) } else { Plan::Change(actions) })
 }
 
 fn is_met(one: &NetworkAttachment, network: NetworkId, requested: &NetworkEndpoint) -> bool {
@@ -219,10 +217,11 @@ fn attachment(
             ));
         }
     }
-    let addresses = match network.spec.driver.is_global() {
-        true => state.free_addresses(network, id, &requested.ips),
+    let addresses = if network.spec.driver.is_global() {
+        state.free_addresses(network, id, &requested.ips)
+    } else {
         // The store refuses such a network.
-        false => Ok(vec![]),
+        Ok(vec![])
     };
     Ok(NetworkAttachment {
         network: network.id,

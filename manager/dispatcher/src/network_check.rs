@@ -207,7 +207,8 @@ pub(crate) fn host_check(state: &State) -> HostCheckOrder {
         let manager = node.manager_status.as_ref();
         CheckedNode {
             node: node.id,
-            data_path: description.map_or_else(Vec::new, |it| it.network.data_path.clone()),
+            data_path: description
+                .map_or_else(Vec::new, |description| description.network.data_path.clone()),
             manager: manager.and_then(|manager| manager.addr.parse().ok()),
         }
     };

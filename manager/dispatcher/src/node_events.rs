@@ -35,14 +35,15 @@ impl Leadership {
         message: wire::NodeEvents,
     ) -> PendingEvents {
         let state = self.store.state();
-        let hostname = state.node(node).map(|node| node.hostname());
-        let hostname = hostname.unwrap_or_default();
+        let hostname = state.node(node).map(|node| node.hostname()).unwrap_or_default();
         let count = u32::try_from(message.events.len()).unwrap_or(u32::MAX);
         // Newer versions can have other kinds of events.
-        let events = message.events.into_iter();
-        let events = events.filter_map(|event| Event::try_from(event).ok());
-        let events = events.filter_map(|event| of_node(event, node, &hostname));
-        let mut events: Vec<Event> = events.collect();
+        let mut events: Vec<Event> = message
+            .events
+            .into_iter()
+            .filter_map(|event| Event::try_from(event).ok())
+            .filter_map(|event| of_node(event, node, &hostname))
+            .collect();
         self.events.retain_new(node, &mut events);
         PendingEvents {
             sequence: message.sequence,

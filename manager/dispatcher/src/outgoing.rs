@@ -70,7 +70,7 @@ impl Encoder for SessionCodec {
             item.message.encode(buffer);
             return Ok(());
         };
-        let parts = item.endpoints.iter().map(|it| &*it.0);
+        let parts = item.endpoints.iter().map(|endpoint| &*endpoint.0);
         let bytes = parts.clone().map(<[u8]>::len).sum::<usize>() + set.encoded_len();
         buffer.reserve(HEADER_BYTES_MAX + bytes);
         encode_key(ASSIGNMENTS, WireType::LengthDelimited, buffer);
@@ -119,7 +119,7 @@ mod tests {
     #[tokio::test]
     async fn encoded_changes_arrive_in_their_set_before_the_others() {
         let changes: Vec<EncodedChange> =
-            (0..100).map(|it| Change::RemovePeer(it.to_string()).into()).collect();
+            (0..100).map(|number| Change::RemovePeer(number.to_string()).into()).collect();
         let set = |changes: &[EncodedChange]| {
             Message::Assignments(wire::Assignments {
                 kind: wire::assignments::Kind::Incremental.into(),

@@ -60,9 +60,10 @@ pub(crate) fn check(
             applied_at: task.status.applied_at,
             // An ended task keeps its end. Agents report tasks that they do not support after every
             // change, and the restart delay would never begin.
-            timestamp: match status.state == task.status.state && status.state.is_terminal() {
-                true => task.status.timestamp,
-                false => status.timestamp,
+            timestamp: if status.state == task.status.state && status.state.is_terminal() {
+                task.status.timestamp
+            } else {
+                status.timestamp
             },
             ..status
         };

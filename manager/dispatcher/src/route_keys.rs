@@ -30,7 +30,7 @@ impl SentRouteKeys {
         seal_key: Option<&SealKey>,
     ) -> Vec<wire::RouteKeys> {
         let Some((cluster, seal_key)) =
-            state.cluster().filter(|it| it.feature_level >= ROUTE_LEVEL).zip(seal_key)
+            state.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL).zip(seal_key)
         else {
             return vec![];
         };
@@ -54,7 +54,7 @@ impl SentRouteKeys {
             self.hosts.insert(host.clone(), source);
         }
         let account = cluster.acme_account.as_ref().filter(|_| has_proxy);
-        let thumbprint = account.map(|it| it.thumbprint.clone()).unwrap_or_default();
+        let thumbprint = account.map(|account| account.thumbprint.clone()).unwrap_or_default();
         if changes.is_empty() && self.thumbprint.as_ref() == Some(&thumbprint) {
             return vec![];
         }
@@ -75,7 +75,7 @@ pub(crate) fn is_of_interest(change: &Change, state: &State) -> bool {
         Object::Secret(secret) => state.routes_with(secret.id.into()).next().is_some(),
         Object::Service(_) => {
             let [old, new] = [&change.old, &change.new]
-                .map(|it| it.as_ref()?.as_service()?.spec.labels.get(ROUTE));
+                .map(|object| object.as_ref()?.as_service()?.spec.labels.get(ROUTE));
             old != new
         }
         _ => false,

@@ -62,10 +62,10 @@ impl Request {
         Self {
             secret_name: secret.spec.name.clone(),
             secret_labels: secret.spec.labels.clone(),
-            options: driver.map(|it| it.options.clone()).unwrap_or_default(),
+            options: driver.map(|driver| driver.options.clone()).unwrap_or_default(),
             service_id: task.service_id.to_string(),
             service_name: task.service_name.clone(),
-            service_labels: service.map(|it| it.spec.labels.clone()).unwrap_or_default(),
+            service_labels: service.map(|service| service.spec.labels.clone()).unwrap_or_default(),
             task_id: task.id.to_string(),
             task_name: task.name(),
             task_image: task.spec.container.image.to_string(),
@@ -82,12 +82,13 @@ pub(crate) async fn call(
     let program = drivers
         .get(driver)
         .ok_or_else(|| format!("secret driver {driver:?} is not configured on this manager"))?;
-    let response = tokio::time::timeout(RESPONSE_TIMEOUT, run(program, request)).await;
-    let response = response.map_err(|_| {
-        let seconds = RESPONSE_TIMEOUT.as_secs();
-        format!("secret driver {driver} did not respond within {seconds} s")
-    })?;
-    let response = response.map_err(|problem| format!("secret driver {driver}: {problem}"))?;
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, run(program, request))
+        .await
+        .map_err(|_| {
+            let seconds = RESPONSE_TIMEOUT.as_secs();
+            format!("secret driver {driver} did not respond within {seconds} s")
+        })?
+        .map_err(|problem| format!("secret driver {driver}: {problem}"))?;
     read(&response).map_err(|problem| format!("secret driver {driver}: {problem}"))
 }
 
@@ -103,7 +104,8 @@ async fn run(program: &PathBuf, request: &Request) -> Result<Plain, String> {
         .spawn()
         .map_err(|error| format!("failed to start {}: {error}", program.display()))?;
     let text = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-    let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+    let stdin = child.stdin.take();
+    let stdout = child.stdout.take();
     let (Some(mut stdin), Some(mut stdout)) = (stdin, stdout) else {
         return Err("failed to open its pipes".to_owned());
     };

@@ -94,10 +94,10 @@ impl Rpc for Dispatcher {
         let manager = transport::authorize::node(&request)?.node_id;
         let message = request.into_inner();
         let invalid = |problem: String| Status::invalid_argument(problem);
-        let node = message.node_id.parse();
-        let node = node.map_err(|error: ParseIdError| invalid(error.to_string()))?;
-        let request = ContainerRequest::try_from(message.request.unwrap_or_default());
-        let request = request.map_err(|error| invalid(error.to_string()))?;
+        let node =
+            message.node_id.parse().map_err(|error: ParseIdError| invalid(error.to_string()))?;
+        let request = ContainerRequest::try_from(message.request.unwrap_or_default())
+            .map_err(|error| invalid(error.to_string()))?;
         let permitted = self.permit(manager, node, &request);
         let permission_id = permitted.ok_or_else(|| self.not_leader())??;
         Ok(Response::new(wire::PermitContainerResponse { permission_id }))
@@ -117,7 +117,7 @@ async fn registration(
             seal_key,
             own_addresses,
         })) => {
-            let own = own_addresses.iter().filter_map(|it| it.parse().ok());
+            let own = own_addresses.iter().filter_map(|address| address.parse().ok());
             let description = description_of(description.unwrap_or_default())?;
             // An agent without a key receives no secrets.
             Ok((description, SealKey::try_from(&seal_key[..]).ok(), own.collect()))
@@ -134,7 +134,8 @@ fn register(
     if leadership.store.state().node(node).is_none() {
         return Err(not_registered(node));
     }
-    let (now, limits) = (Instant::now(), leadership.limits());
+    let now = Instant::now();
+    let limits = leadership.limits();
     let mut registered = leadership
         .liveness()
         .register(node, mailbox.clone(), now, limits)
@@ -180,10 +181,10 @@ async fn note_ready(
         actions = scheduler::reject_without_volumes(&state, &returned, leadership.system.now());
     }
     let addr = address(stored, seen).map(|addr| {
-        let managers = state.managers().filter_map(|it| advertised(it));
+        let managers = state.managers().filter_map(|manager| advertised(manager));
         let is_translated = is_translated(addr, own, stored, managers);
         let data_path = description.network.data_path.first();
-        data_path.filter(|_| is_translated).map_or(addr, |it| *it)
+        data_path.filter(|_| is_translated).map_or(addr, |address| *address)
     });
     let is_noted = registered.is_resumed
         && stored.status.state == NodeState::Ready
@@ -209,7 +210,8 @@ fn is_translated(
     mut managers: impl Iterator<Item = IpAddr>,
 ) -> bool {
     let is_foreign = !(own.is_empty() || addr.is_loopback() || own.contains(&addr));
-    is_foreign && (node.spec.role == types::NodeRole::Manager || managers.any(|it| it == addr))
+    is_foreign
+        && (node.spec.role == types::NodeRole::Manager || managers.any(|known| known == addr))
 }
 
 /// Address of the node. A manager's own agent may use the loopback interface.

@@ -130,7 +130,8 @@ impl Session {
             status = mailbox.ended() => End::Closed(status),
             end = self.hold(&mut incoming) => end,
         };
-        let (now, limits) = (Instant::now(), self.leadership.limits());
+        let now = Instant::now();
+        let limits = self.leadership.limits();
         let may_return = !matches!(end, End::Disconnected { leaving: true });
         match end {
             End::Disconnected { leaving } => {
@@ -291,7 +292,8 @@ impl Session {
         dirty: &BTreeSet<TaskId>,
         released: BTreeSet<TaskId>,
     ) -> BTreeSet<TaskId> {
-        let (mut tasks, mut stopping) = (released, Vec::new());
+        let mut tasks = released;
+        let mut stopping = Vec::new();
         for id in dirty {
             match self.assignments.sent(*id).zip(state.task(*id)) {
                 Some((sent, now)) if stops::must_wait(sent, now) => stopping.push(now.as_ref()),
@@ -307,7 +309,8 @@ impl Session {
 
     /// Returns the tasks whose stop a complete set omits for now.
     fn hold_recent_stops(&mut self, state: &State) -> Vec<Task> {
-        let (absences, now) = (self.leadership.absences.clone(), self.leadership.system.now());
+        let absences = self.leadership.absences.clone();
+        let now = self.leadership.system.now();
         absences.end(self.node);
         let tasks = state.tasks_on_node(self.node).filter(|task| !task.is_local());
         let held: Vec<Task> =
@@ -375,7 +378,8 @@ impl Session {
                 Ok(())
             }
             Some(agent_message::Message::ConnectedContainers(containers)) => {
-                let (leadership, outgoing) = (self.leadership.clone(), self.outgoing.clone());
+                let leadership = self.leadership.clone();
+                let outgoing = self.outgoing.clone();
                 // Ends the previous one.
                 self.attaching = JoinSet::new();
                 let mailbox = self.mailbox.clone();

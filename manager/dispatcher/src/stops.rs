@@ -49,7 +49,7 @@ pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestam
 }
 
 fn networks_of(task: &Task) -> impl Iterator<Item = NetworkId> {
-    task.attachments.iter().map(|it| it.network)
+    task.attachments.iter().map(|attachment| attachment.network)
 }
 
 /// The stops that a session has not sent yet.

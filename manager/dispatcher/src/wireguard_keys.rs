@@ -12,8 +12,10 @@ const KEYS_MAX: usize = 4;
 /// Removes keys that belong to other nodes, because peers would attribute their packets to this
 /// node. Returns their number.
 pub(crate) fn keep_own(description: &mut NodeDescription, node: NodeId, state: &State) -> usize {
-    let stored = state.node(node).and_then(|node| node.description.as_ref());
-    let stored = stored.map_or(&[][..], |it| &it.network.wireguard_keys);
+    let stored = state
+        .node(node)
+        .and_then(|node| node.description.as_ref())
+        .map_or(&[][..], |description| &description.network.wireguard_keys);
     if description.network.wireguard_keys == stored {
         return 0;
     }

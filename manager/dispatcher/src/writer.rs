@@ -103,8 +103,9 @@ async fn propose(proposer: &dyn Propose, actions: Vec<Action>) -> Result<(), Pro
     }
     let mut rest = actions.into_iter().peekable();
     while rest.peek().is_some() {
-        let (mut transaction, mut used) = (vec![], 0);
-        while let Some(action) = rest.next_if(|it| used + room(it) <= TRANSACTION_ACTIONS_MAX) {
+        let mut transaction = vec![];
+        let mut used = 0;
+        while let Some(action) = rest.next_if(|rest| used + room(rest) <= TRANSACTION_ACTIONS_MAX) {
             used += room(&action);
             transaction.push(action);
         }

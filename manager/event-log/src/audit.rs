@@ -111,7 +111,8 @@ fn compare(path: &str, old: &Value, new: &Value, fields: &mut Vec<String>) {
             path => format!("{path}.{name}"),
         };
         let value = |object: &serde_json::Map<String, Value>| object.get(name).cloned();
-        let (old, new) = (value(old), value(new));
+        let old = value(old);
+        let new = value(new);
         compare(&path, &old.unwrap_or_default(), &new.unwrap_or_default(), fields);
     }
 }

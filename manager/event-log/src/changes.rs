@@ -7,7 +7,8 @@ use types::{Certificate, Event, EventKind, Node, Service, Task, TaskState, Times
 
 /// The event of a change. `None` if users cannot see it, such as a new address.
 pub(crate) fn event(change: &Change, state: &State, now: Timestamp) -> Option<Event> {
-    let (id, action) = (change.object().id(), action(change));
+    let id = change.object().id();
+    let action = action(change);
     let new = |kind, name: &str| {
         let event = Event::of_cluster(now, kind, action, id.text());
         event.with("name", name)
@@ -62,7 +63,8 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
         ("replicas", replicas(old), replicas(new)),
         ("image", image(old), image(new)),
     ];
-    let (before, after) = (release_attributes(old), release_attributes(new));
+    let before = release_attributes(old);
+    let after = release_attributes(new);
     let is_visible = old.spec != new.spec || changes[0].1 != changes[0].2 || before != after;
     let event = after.into_iter().fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
@@ -82,7 +84,7 @@ fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
         attributes.push(("autoscale.reason", scaling.reason.clone()));
         attributes.push(("autoscale.problem", scaling.problem.clone()));
     }
-    let slots = service.rebalancing.moves.iter().map(|it| it.slot.to_string());
+    let slots = service.rebalancing.moves.iter().map(|moving| moving.slot.to_string());
     attributes.push(("rebalance.slots", slots.collect::<Vec<_>>().join(",")));
     attributes.push(("rebalance.error", service.rebalancing.error.clone()));
     attributes
@@ -95,8 +97,12 @@ fn certificate_update(
     state: &State,
     now: Timestamp,
 ) -> Option<Event> {
-    let expiry = |it: &Certificate| it.issued.as_ref().map(|it| it.not_after.to_string());
-    let visible = |it: &Certificate| (expiry(it), it.failures.count, it.failures.error.clone());
+    let expiry = |certificate: &Certificate| {
+        certificate.issued.as_ref().map(|issued| issued.not_after.to_string())
+    };
+    let visible = |certificate: &Certificate| {
+        (expiry(certificate), certificate.failures.count, certificate.failures.error.clone())
+    };
     let (_, service) = state.routes_of_host(&new.host).next()?;
     // A retry removes the error, which is no success.
     let is_retry = new.failures.count > 0 && new.failures.error.is_empty();
@@ -113,7 +119,8 @@ fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
     let texts = |node: &Node| {
         (node.spec.availability.to_string(), node.role.to_string(), node.status.state.to_string())
     };
-    let (before, after) = (texts(old), texts(new));
+    let before = texts(old);
+    let after = texts(new);
     let is_visible = old.spec != new.spec || before != after;
     let changes = [
         ("availability", before.0, after.0),
@@ -125,19 +132,20 @@ fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
 
 /// The assignment of a task, its start and its end. Docker reports only the events of its container.
 fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Event> {
-    let (before, after) = (old.status.state, new.status.state);
+    let before = old.status.state;
+    let after = new.status.state;
     let is_visible = before != after
         && (after.is_terminal() || matches!(after, TaskState::Assigned | TaskState::Running));
     let container = new.status.container_status.as_ref();
     let exit_code = container.and_then(|container| container.exit_code);
     let node = new.node_id.and_then(|id| state.node(id));
-    let trial = state.service(new.service_id).and_then(|it| it.trial);
+    let trial = state.service(new.service_id).and_then(|service| service.trial);
     is_visible.then(|| Event {
         node: new.node_id,
         ..with_changes(event, [("state", before.to_string(), after.to_string())])
             .with("service", &new.service_name)
             .with("node.name", node.map(|node| node.hostname()).unwrap_or_default())
-            .with("trial.side", trial.map_or("", |it| it.side(new.spec_version).as_str()))
+            .with("trial.side", trial.map_or("", |trial| trial.side(new.spec_version).as_str()))
             .with("error", &new.status.err)
             .with("exitCode", exit_code.map(|code| code.to_string()).unwrap_or_default())
     })
@@ -153,8 +161,8 @@ fn with_changes<const N: usize>(event: Event, changes: [(&str, String, String); 
 
 /// The name of a value in Docker's API.
 fn text(value: &impl Serialize) -> String {
-    let value = serde_json::to_value(value);
-    let value = value.ok().and_then(|it| it.as_str().map(str::to_owned));
+    let value =
+        serde_json::to_value(value).ok().and_then(|value| value.as_str().map(str::to_owned));
     value.unwrap_or_default()
 }
 

@@ -113,9 +113,14 @@ impl Files {
     pub(crate) fn append(&self, batch: Batch) {
         let mut state = self.lock();
         let after = state.written;
-        let notes = batch.events.first().filter(|_| batch.missed > 0);
-        let notes = notes.map(|first| missed_before(first.index, first.time, TOO_SLOW));
-        let notes = notes.into_iter().flatten().map(recorded);
+        let notes = batch
+            .events
+            .first()
+            .filter(|_| batch.missed > 0)
+            .map(|first| missed_before(first.index, first.time, TOO_SLOW))
+            .into_iter()
+            .flatten()
+            .map(recorded);
         state.written = batch.events.last().map_or(after, |last| last.index.max(after));
         let events = notes.chain(batch.events);
         state.unwritten.extend(events.filter(|event| event.index > after));
@@ -141,7 +146,8 @@ impl Files {
     /// Reads the next events after an index that match a query. Blocks.
     pub(crate) fn read(&self, after: EventIndex, query: &EventQuery) -> Chunk {
         let state = self.lock();
-        let (mut reached, mut files) = (state.written.max(after), vec![]);
+        let mut reached = state.written.max(after);
+        let mut files = vec![];
         for (number, series) in state.series.iter().enumerate() {
             if (series.name != AUDIT || query.with_audit)
                 && let Some((path, end)) = series.next_after(after)
@@ -200,9 +206,9 @@ impl State {
         let ends = self.series.each_ref().map(Series::end);
         // The audit log is first, so that a crash between the two does not cost its entries.
         let mut order = (0..ends.len()).rev();
-        let written = order.try_for_each(|series| self.write_block(series, count));
-        let written =
-            written.and_then(|()| self.series.iter_mut().rev().try_for_each(Series::sync));
+        let written = order
+            .try_for_each(|series| self.write_block(series, count))
+            .and_then(|()| self.series.iter_mut().rev().try_for_each(Series::sync));
         if written.is_ok() {
             self.unwritten.remove(count);
             return written;
@@ -217,8 +223,13 @@ impl State {
 
     /// Writes those of the first `count` unwritten events that belong to a series.
     fn write_block(&mut self, series: usize, count: usize) -> io::Result<()> {
-        let events = self.unwritten.events().iter().take(count);
-        let mut events = events.filter(|event| series_of(event) == series).peekable();
+        let mut events = self
+            .unwritten
+            .events()
+            .iter()
+            .take(count)
+            .filter(|event| series_of(event) == series)
+            .peekable();
         let Some(first) = events.peek().map(|event| event.index) else {
             return Ok(());
         };
@@ -257,8 +268,7 @@ fn store_keys(keys: &[Zeroizing<[u8; 32]>]) -> Vec<StoreKey> {
 
 fn sealed(keys: &[StoreKey], message: Vec<u8>) -> io::Result<Vec<u8>> {
     let key = keys.first().ok_or_else(|| io::Error::other("no key"))?;
-    let sealed = key.seal(EVENTS.as_bytes(), Zeroizing::new(message));
-    let sealed = sealed.map_err(io::Error::other)?;
+    let sealed = key.seal(EVENTS.as_bytes(), Zeroizing::new(message)).map_err(io::Error::other)?;
     let length = u32::try_from(sealed.len()).map_err(io::Error::other)?;
     Ok([&length.to_le_bytes()[..], &sealed].concat())
 }
@@ -273,15 +283,17 @@ fn ends_before(path: &Path, time: Timestamp) -> bool {
 /// Reads the complete blocks of a file.
 fn blocks(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Zeroizing<Vec<u8>>>> {
     let content = std::fs::read(path)?;
-    let (mut blocks, mut unread) = (vec![], &content[..]);
+    let mut blocks = vec![];
+    let mut unread = &content[..];
     while let Some((length, after)) = unread.split_first_chunk() {
         let length = usize::try_from(u32::from_le_bytes(*length)).map_err(io::Error::other)?;
         let Some((block, rest)) = after.split_at_checked(length.min(BLOCK_BYTES_MAX)) else {
             // The manager has crashed while it wrote this block.
             break;
         };
-        let mut opened = keys.iter().map(|key| key.open(EVENTS.as_bytes(), block));
-        let Some(opened) = opened.find_map(Result::ok) else {
+        let Some(opened) =
+            keys.iter().map(|key| key.open(EVENTS.as_bytes(), block)).find_map(Result::ok)
+        else {
             // After a power loss, a file can be longer than its data, and then ends with zeros.
             let end = block.iter().rev().take(ZEROS_MIN);
             if end.chain(rest).all(|byte| *byte == 0) {
@@ -300,8 +312,12 @@ fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
     let mut all = vec![];
     for block in blocks(path, keys)? {
         let message = WatchResponse::decode(&block[..])?;
-        let events = message.events.iter().map(|event| decode_event(event));
-        let events: Vec<Event> = events.collect::<Result<_, _>>().map_err(io::Error::other)?;
+        let events: Vec<Event> = message
+            .events
+            .iter()
+            .map(|event| decode_event(event))
+            .collect::<Result<_, _>>()
+            .map_err(io::Error::other)?;
         // Earlier versions have only stored the number of lost events, of both series together.
         if let Some(first) = events.first().filter(|_| message.missed > 0) {
             let notes = missed(first.index, first.time, NOT_STORED);
@@ -315,10 +331,11 @@ fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
 fn reencrypt(path: &Path, old: &[StoreKey], new: &[StoreKey]) -> io::Result<()> {
     let modified = std::fs::metadata(path)?.modified()?;
     // An interrupted rotation may have encrypted the file already.
-    let blocks = blocks(path, old).or_else(|_| blocks(path, new))?;
-    let blocks = blocks.into_iter();
-    let blocks = blocks.map(|mut block| sealed(new, std::mem::take(&mut *block)));
-    let blocks: Vec<Vec<u8>> = blocks.collect::<io::Result<_>>()?;
+    let blocks: Vec<Vec<u8>> = blocks(path, old)
+        .or_else(|_| blocks(path, new))?
+        .into_iter()
+        .map(|mut block| sealed(new, std::mem::take(&mut *block)))
+        .collect::<io::Result<_>>()?;
     files::replace(path, &blocks.concat())?;
     File::open(path)?.set_modified(modified)
 }

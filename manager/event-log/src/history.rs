@@ -22,11 +22,14 @@ pub(crate) fn read(
     now: Timestamp,
 ) -> impl Stream<Item = Batch> + Send + 'static {
     let rest = {
-        let (journal, query) = (journal.clone(), query.clone());
-        move |after| journal.follow_after(after).map(|it| it.matching(query.clone(), now))
+        let journal = journal.clone();
+        let query = query.clone();
+        move |after| journal.follow_after(after).map(|reader| reader.matching(query.clone(), now))
     };
     let history = futures::stream::unfold(Some(after), move |after| {
-        let (files, rest, query) = (Arc::clone(&files), rest.clone(), query.clone());
+        let files = Arc::clone(&files);
+        let rest = rest.clone();
+        let query = query.clone();
         async move {
             let after = after?;
             if let Ok(events) = rest(after) {

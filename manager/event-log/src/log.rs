@@ -139,7 +139,8 @@ impl EventLog {
             (Some(after), _) if files.has_deleted_after(after) => return Err(Deleted { after }),
             (Some(after), _) => after,
         };
-        let (files, journal) = (Arc::clone(files), self.journal.clone());
+        let files = Arc::clone(files);
+        let journal = self.journal.clone();
         Ok(history::read(files, journal, after, query, now).boxed())
     }
 

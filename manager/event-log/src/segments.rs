@@ -62,8 +62,8 @@ impl Series {
     /// The file that contains the next event after this one, and the last index that it can contain, unless
     /// it is the last file.
     pub(crate) fn next_after(&self, after: EventIndex) -> Option<(PathBuf, Option<EventIndex>)> {
-        let ends = self.segments.values().skip(1);
-        let ends = ends.map(|next| Some(next.first.previous())).chain([None]);
+        let ends =
+            self.segments.values().skip(1).map(|next| Some(next.first.previous())).chain([None]);
         let mut segments = self.segments.iter().zip(ends);
         let found = segments.find(|(_, end)| end.is_none_or(|end| end > after));
         found.map(|((number, segment), end)| (self.path(*number, segment.first), end))
@@ -78,7 +78,8 @@ impl Series {
     /// Appends a block, whose first event has this index. After an error, a part of it can remain.
     pub(crate) fn append(&mut self, first: EventIndex, block: &[u8]) -> io::Result<()> {
         let last = self.segments.last_key_value();
-        let (mut number, segment) = last.map_or((0, None), |(number, it)| (*number, Some(*it)));
+        let (mut number, segment) =
+            last.map_or((0, None), |(number, segment)| (*number, Some(*segment)));
         let is_full = segment.is_none_or(|segment| {
             let is_old = || self.age(&self.path(number, segment.first)).is_none();
             segment.bytes >= self.limit.bytes / u64::from(SEGMENTS) || is_old()
@@ -87,9 +88,11 @@ impl Series {
             Some(file) if !is_full => file,
             _ => {
                 number += u64::from(segment.is_some());
-                let mut options = OpenOptions::new();
-                let options = options.create_new(true).append(true).mode(0o600);
-                let file = options.open(self.path(number, first))?;
+                let file = OpenOptions::new()
+                    .create_new(true)
+                    .append(true)
+                    .mode(0o600)
+                    .open(self.path(number, first))?;
                 self.segments.insert(number, Segment { first, bytes: 0 });
                 self.current.insert(file)
             }
@@ -150,7 +153,7 @@ impl Series {
         loop {
             let total: u64 = self.segments.values().map(|segment| segment.bytes).sum();
             let first = self.segments.first_key_value();
-            let Some((number, segment)) = first.map(|(number, it)| (*number, *it)) else {
+            let Some((number, segment)) = first.map(|(number, segment)| (*number, *segment)) else {
                 return Ok(());
             };
             let path = self.path(number, segment.first);

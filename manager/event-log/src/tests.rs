@@ -50,7 +50,8 @@ async fn read(log: &EventLog, after: &str, with_audit: bool) -> (Vec<EventIndex>
         with_audit,
         ..EventQuery::default()
     };
-    let (mut events, mut missed) = (vec![], 0);
+    let mut events = vec![];
+    let mut missed = 0;
     let mut batches = log.watch(query, NOW).unwrap();
     while let Some(batch) = batches.next().await {
         assert_eq!(batch.missed, 0, "the reader is not slow");
@@ -168,7 +169,8 @@ async fn old_events_are_deleted_but_not_the_audit_log() {
     };
     let batches: Vec<_> = log.watch(query, NOW).unwrap().collect().await;
     let events = batches.iter().flat_map(|batch| &batch.events);
-    let (audit, others): (Vec<_>, Vec<_>) = events.partition(|it| it.kind == EventKind::Audit);
+    let (audit, others): (Vec<_>, Vec<_>) =
+        events.partition(|event| event.kind == EventKind::Audit);
     assert_eq!(audit.len(), 199);
     assert!((10..150).contains(&others.len()), "{}", others.len());
 }

@@ -70,8 +70,10 @@ async fn write_all(mut writes: mpsc::Receiver<Write>, proposer: Arc<dyn Propose>
 async fn propose(proposer: &dyn Propose, events: Vec<Event>) -> Result<(), ProposeError> {
     let mut rest = events.into_iter().peekable();
     while rest.peek().is_some() {
-        let (mut events, mut bytes) = (vec![], 0);
-        while let Some(event) = rest.next_if(|it| bytes == 0 || bytes + it.bytes() < PART_BYTES_MAX)
+        let mut events = vec![];
+        let mut bytes = 0;
+        while let Some(event) =
+            rest.next_if(|batch| bytes == 0 || bytes + batch.bytes() < PART_BYTES_MAX)
         {
             bytes += event.bytes();
             events.push(event);

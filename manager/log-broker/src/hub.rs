@@ -69,7 +69,7 @@ impl Inner {
     /// Number of messages that readers have not read yet.
     pub(crate) fn queue_length(&self) -> usize {
         let subscribers = self.subscriptions.values();
-        let sources = subscribers.flat_map(|it| it.nodes.values());
+        let sources = subscribers.flat_map(|subscriber| subscriber.nodes.values());
         sources.map(Source::queue_length).sum()
     }
 

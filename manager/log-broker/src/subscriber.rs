@@ -66,7 +66,8 @@ impl Subscriber {
         // Each node has sent the tail of its own lines.
         let tail = self.options.tail.unwrap_or(u64::MAX);
         let mut unread: u64 = self.nodes.values().map(|source| source.tail_length).sum();
-        let (mut lines, mut bytes) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut bytes = 0;
         while lines.len() < BATCH_LINES_MAX
             && bytes < BATCH_BYTES_MAX
             && let Some(Reverse((_, node))) = heads.pop()

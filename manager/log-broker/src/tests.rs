@@ -37,7 +37,8 @@ impl Fixture {
         for task in tasks {
             fixture.create(task.clone()).await;
         }
-        let (broker, shutdown) = (fixture.broker.clone(), fixture.shutdown.clone());
+        let broker = fixture.broker.clone();
+        let shutdown = fixture.shutdown.clone();
         fixture.tasks.spawn(async move { broker.run(shutdown, LoopMonitor::default()).await });
         until(|| fixture.broker.hub.lock().is_open()).await;
         fixture
@@ -76,8 +77,9 @@ struct Node {
 
 impl Node {
     async fn order(&mut self) -> Result<Message, Status> {
-        let message = tokio::time::timeout(LONG, self.incoming.message()).await;
-        let message = message.expect("the broker sends a message")?;
+        let message = tokio::time::timeout(LONG, self.incoming.message())
+            .await
+            .expect("the broker sends a message")?;
         Ok(message.ok_or(Status::cancelled("end"))?.message.expect("the message is not empty"))
     }
 
@@ -89,8 +91,8 @@ impl Node {
     }
 
     async fn send(&self, id: &str, task: u128, lines: &[&str]) {
-        let lines = lines.iter().enumerate();
-        let lines: Vec<_> = lines.map(|(at, text)| (100 + at as u64, *text)).collect();
+        let lines: Vec<_> =
+            lines.iter().enumerate().map(|(at, text)| (100 + at as u64, *text)).collect();
         self.send_at(id, task, &lines).await;
     }
 
@@ -142,7 +144,8 @@ async fn until(condition: impl Fn() -> bool) {
 
 /// Reads all lines with their nodes, then the missing output.
 async fn read_all(mut subscription: Subscription) -> (Vec<(u128, String)>, Vec<String>) {
-    let (mut lines, mut incomplete) = (vec![], vec![]);
+    let mut lines = vec![];
+    let mut incomplete = vec![];
     while let Some(batch) = read(&mut subscription).await {
         assert!(incomplete.is_empty(), "missing logs are reported last");
         lines.extend(batch.0);
@@ -178,7 +181,8 @@ fn task(number: u128, node: Option<u128>) -> Task {
 #[tokio::test]
 async fn logs_of_all_nodes_are_combined() {
     let mut fixture = Fixture::new(&[task(1, Some(1)), task(2, Some(2))]).await;
-    let (mut first, mut second) = (fixture.node(1).await, fixture.node(2).await);
+    let mut first = fixture.node(1).await;
+    let mut second = fixture.node(2).await;
     let options = LogOptions { tail: Some(5), since: Timestamp(9), ..LogOptions::default() };
     let subscription = fixture.subscribe(options);
     let opened = first.opened().await;
@@ -203,12 +207,14 @@ async fn logs_of_all_nodes_are_combined() {
 async fn existing_lines_are_in_the_order_of_time() {
     let tasks = [task(1, Some(1)), task(2, Some(2)), task(3, Some(2))];
     let mut fixture = Fixture::new(&tasks).await;
-    let (mut first, mut second) = (fixture.node(1).await, fixture.node(2).await);
+    let mut first = fixture.node(1).await;
+    let mut second = fixture.node(2).await;
     let sorted = [(2, "a"), (1, "b"), (2, "c"), (2, "d"), (1, "e"), (2, "f")];
     for (tail, follow) in [(None, false), (Some(4), false), (Some(4), true)] {
         let mut subscription =
             fixture.subscribe(LogOptions { tail, follow, ..LogOptions::default() });
-        let (one, two) = (first.opened().await, second.opened().await);
+        let one = first.opened().await;
+        let two = second.opened().await;
         // Each node sends the tail of its own lines.
         for (node, id, length) in [(&first, &one.id, 2), (&second, &two.id, 4)] {
             let message = wire::PublishMessage {
@@ -246,7 +252,8 @@ async fn existing_lines_are_in_the_order_of_time() {
 async fn silent_node_does_not_hide_the_lines_of_others() {
     let tasks = [task(1, Some(1)), task(2, Some(2))];
     let mut fixture = Fixture::new(&tasks).await;
-    let (mut first, mut silent) = (fixture.node(1).await, fixture.node(2).await);
+    let mut first = fixture.node(1).await;
+    let mut silent = fixture.node(2).await;
     let mut subscription = fixture.subscribe(LogOptions { follow: true, ..LogOptions::default() });
     let opened = first.opened().await;
     silent.opened().await;
@@ -291,7 +298,8 @@ async fn late_node_receives_subscription() {
 #[tokio::test]
 async fn follow_includes_new_nodes_and_survives_broken_streams() {
     let mut fixture = Fixture::new(&[task(1, Some(1))]).await;
-    let (mut first, mut second) = (fixture.node(1).await, fixture.node(2).await);
+    let mut first = fixture.node(1).await;
+    let mut second = fixture.node(2).await;
     let options = LogOptions { follow: true, tail: Some(1), ..LogOptions::default() };
     let mut subscription = fixture.subscribe(options);
     let opened = first.opened().await;

@@ -55,14 +55,15 @@ impl Planner for Autoscaler {
 
     fn resync(&mut self, state: &State) {
         let mut known = std::mem::take(&mut self.services);
-        for service in state.services().filter(|it| it.scaling.is_some()) {
+        for service in state.services().filter(|service| service.scaling.is_some()) {
             self.services.insert(service.id, known.remove(&service.id).unwrap_or_default());
         }
         self.tasks.retain(|id, _| state.task(*id).is_some());
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
+        let now = context.now;
         let mut plan = Plan::default();
         if self.services.is_empty() {
             return plan;
@@ -74,8 +75,11 @@ impl Planner for Autoscaler {
         }
         if now.since(self.planned_at) >= REPORT_PERIOD {
             self.planned_at = now;
-            let proxies = state.proxy_nodes().filter(|node| node.status.state != NodeState::Down);
-            let proxies: Vec<&Node> = proxies.map(AsRef::as_ref).collect();
+            let proxies: Vec<&Node> = state
+                .proxy_nodes()
+                .filter(|node| node.status.state != NodeState::Down)
+                .map(AsRef::as_ref)
+                .collect();
             let actions = self.services.iter_mut().filter_map(|(id, demand)| {
                 scale(state, state.service(*id)?, &self.tasks, &proxies, demand, now)
             });
@@ -132,7 +136,8 @@ fn scale(
     demands: &mut Demands,
     now: Timestamp,
 ) -> Option<Action> {
-    let (settings, stored) = (service.spec.autoscale()?, service.scaling.as_ref()?);
+    let settings = service.spec.autoscale()?;
+    let stored = service.scaling.as_ref()?;
     let present = service.spec.mode.replicas()?;
     let (load, problem) = sum(state, service, &settings, measured, now);
     let (rate, silent) = demands.rates.sum(proxies, present.saturating_mul(settings.nano_rps), now);
@@ -176,7 +181,8 @@ fn sum(
     measured: &HashMap<TaskId, Measured>,
     now: Timestamp,
 ) -> (Load, Option<String>) {
-    let (mut load, mut problem) = (Load::default(), None);
+    let mut load = Load::default();
+    let mut problem = None;
     for task in state.tasks_of_service(service.id).filter(|task| task.is_runnable()) {
         if task.status.state < TaskState::Assigned && !task.status.err.is_empty() {
             problem.get_or_insert_with(|| task.status.err.clone());
@@ -184,7 +190,8 @@ fn sum(
         if task.status.state != TaskState::Running || !has_share(service, task) {
             continue;
         }
-        let recent = measured.get(&task.id).filter(|it| now.since(it.last.received_at) <= WINDOW);
+        let recent =
+            measured.get(&task.id).filter(|samples| now.since(samples.last.received_at) <= WINDOW);
         let Some(Measured { running_since, last }) = recent else {
             load.add(0, settings.nano_cpus);
             let node = task.node_id.and_then(|id| state.node(id));
@@ -193,9 +200,10 @@ fn sum(
             }
             continue;
         };
-        let used = match last.received_at.since(*running_since) <= WARM_UP {
-            true => last.nano_cpus.min(settings.nano_cpus),
-            false => last.nano_cpus,
+        let used = if last.received_at.since(*running_since) <= WARM_UP {
+            last.nano_cpus.min(settings.nano_cpus)
+        } else {
+            last.nano_cpus
         };
         load.add(used, used);
     }

@@ -125,7 +125,8 @@ mod tests {
         ];
         for (expression, from, expected) in table {
             let calendar = Calendar::new(&schedule(expression, "Europe/Berlin")).unwrap();
-            let times = std::iter::successors(calendar.after(time(from)), |it| calendar.after(*it));
+            let times =
+                std::iter::successors(calendar.after(time(from)), |time| calendar.after(*time));
             let times: Vec<_> = times.take(3).collect();
             assert_eq!(times, expected.map(time), "{expression} after {from}");
         }

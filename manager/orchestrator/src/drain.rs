@@ -25,7 +25,8 @@ pub(crate) fn begin(
     let action = if restart::has_given_up_replacing(slot, old) {
         desire(old, TaskState::Shutdown)
     } else {
-        let (template, running) = (view.template_like(old), TaskState::Running);
+        let template = view.template_like(old);
+        let running = TaskState::Running;
         plan.create(view.service, key, template, running, view.now)
     };
     plan.add(vec![action]);

@@ -18,7 +18,7 @@ pub struct Enforcer {
 
 impl Planner for Enforcer {
     fn observe(&mut self, change: &Change) {
-        let [old, new] = [&change.old, &change.new].map(|it| it.as_ref()?.as_node());
+        let [old, new] = [&change.old, &change.new].map(|object| object.as_ref()?.as_node());
         if let Some(new) = new
             && old.map(relevant_properties) != Some(relevant_properties(new))
         {
@@ -31,7 +31,8 @@ impl Planner for Enforcer {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (mut actions, mut checked) = (Vec::new(), 0);
+        let mut actions = Vec::new();
+        let mut checked = 0;
         while checked < TASKS_PER_PLAN
             && let Some(id) = self.dirty.pop_first()
         {
@@ -40,7 +41,8 @@ impl Planner for Enforcer {
             if let Some(node) = context.state.node(id)
                 && node.spec.availability == Availability::Active
             {
-                let tasks: Vec<&Task> = context.state.tasks_on_node(id).map(|it| &**it).collect();
+                let tasks: Vec<&Task> =
+                    context.state.tasks_on_node(id).map(|task| &**task).collect();
                 checked += tasks.len();
                 let rejected = ineligible(context.state, node, tasks);
                 actions.extend(rejected.map(|task| rejection(task, context.now)));

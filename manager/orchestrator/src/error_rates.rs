@@ -47,14 +47,17 @@ impl Planner for ErrorRates {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (state, mut plan) = (context.state, Plan::default());
+        let state = context.state;
+        let mut plan = Plan::default();
         self.steps.retain(|id, (start, sum)| {
-            let Some(service) = state.service(*id).filter(|it| it.counted_since() == Some(*start))
+            let Some(service) =
+                state.service(*id).filter(|service| service.counted_since() == Some(*start))
             else {
                 return false;
             };
-            plan.transactions
-                .extend(with_verdict(service, *sum).map(|it| vec![Action::Update(it.into())]));
+            plan.transactions.extend(
+                with_verdict(service, *sum).map(|changed| vec![Action::Update(changed.into())]),
+            );
             plan.wake_at_latest(context.now.plus(PERIOD));
             true
         });
@@ -64,7 +67,8 @@ impl Planner for ErrorRates {
 
 /// The service with these requests, if they have another verdict than the stored ones.
 fn with_verdict(service: &Service, requests: RequestCounts) -> Option<Service> {
-    let (trial, limit) = (service.trial?, service.spec.max_error_rate()?);
+    let trial = service.trial?;
+    let limit = service.spec.max_error_rate()?;
     let verdict = requests.verdict(limit);
     (verdict != Verdict::TooFewRequests && verdict != trial.requests.verdict(limit))
         .then(|| Service { trial: Some(Trial { requests, ..trial }), ..service.clone() })

@@ -93,8 +93,7 @@ pub fn active_runs(state: &State, service: &Service, now: Timestamp) -> u64 {
     if service.job_status.is_none() || service.awaits_first_run() {
         return 0;
     }
-    let tasks = state.tasks_of_service(service.id);
-    let tasks: Vec<&Task> = tasks.map(|task| &**task).collect();
+    let tasks: Vec<&Task> = state.tasks_of_service(service.id).map(|task| &**task).collect();
     let last = service.job_iteration().unwrap_or_default().index;
     let mut runs = runs(service, &tasks);
     let active = runs.find(|run| is_active(state, run, now));

@@ -37,7 +37,8 @@ impl Planner for JobStarter {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
+        let now = context.now;
         let due = self.next.iter().filter(|(_, at)| **at <= now);
         self.dirty.extend(due.map(|(id, _)| *id));
         let mut plan = Plan::default();

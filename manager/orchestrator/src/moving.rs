@@ -27,10 +27,7 @@ pub(crate) fn plan(
         return false;
     };
     // With stop-first, the new node at least has the image before the interruption begins.
-    let awaited = match view.starts_new_first() {
-        true => TaskState::Running,
-        false => TaskState::Ready,
-    };
+    let awaited = if view.starts_new_first() { TaskState::Running } else { TaskState::Ready };
     match slot.live().find(|task| task.id != old.id) {
         None => {
             let template = view.task_template().on(to);

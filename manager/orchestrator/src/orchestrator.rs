@@ -141,7 +141,8 @@ impl Planner for Orchestrator {
 
 impl Orchestrator {
     fn plan_due(&mut self, due: BTreeMap<ServiceId, Scope>, context: &mut PlanContext<'_>) -> Plan {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
+        let now = context.now;
         let mut plan = Plan::default();
         let mut groups = Vec::new();
         for (id, scope) in due {
@@ -203,14 +204,15 @@ impl Orchestrator {
         if let Some(trial) = service.trial {
             return trial::plan(&view, trial, &tasks, &self.running_since, plan);
         }
-        let working = (service.is_paused() && service.fallback().is_some())
+        let working_side = (service.is_paused() && service.fallback().is_some())
             .then(|| update::usable_previous(state, service).ok())
             .flatten()
             .map(|spec| {
                 let index = service.spec_version.index.saturating_sub(1);
                 held::working_side(service, spec, Version { index }, &tasks)
             });
-        let working = working.as_ref().map(|side| ServiceContext::new(state, side, &tasks, now));
+        let working =
+            working_side.as_ref().map(|side| ServiceContext::new(state, side, &tasks, now));
         let views = Views {
             held: working.as_ref().unwrap_or(&view),
             ..Views::single(&view, &self.running_since)
@@ -251,7 +253,8 @@ impl Orchestrator {
     }
 
     fn observe_task(&mut self, old: &Task, new: &Task) {
-        let (before, after) = (old.status.state, new.status.state);
+        let before = old.status.state;
+        let after = new.status.state;
         let slot_key = (new.service_id, SlotKey::of(new));
         if before < TaskState::Running && after == TaskState::Running {
             self.advanced.insert(slot_key);

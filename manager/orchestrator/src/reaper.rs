@@ -200,8 +200,7 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
     let last_start = last_start(service, &tasks);
     // The last task of a slot without restarts shows that the slot is complete, so it is always
     // kept.
-    let newest = tasks.pop();
-    let newest = newest.filter(|task| task.is_runnable());
+    let newest = tasks.pop().filter(|task| task.is_runnable());
     tasks
         .into_iter()
         .chain(newest)

@@ -157,14 +157,20 @@ impl<'s> ServiceContext<'s> {
     /// The reason why a rolling update waits for another service. No trial delays a rollback.
     pub(crate) fn update_obstacle(&self) -> Option<String> {
         let tried = self.state.trial_before(self.service).filter(|_| !self.is_rolling_back());
-        let trial = tried.map(|it| format!("waiting for the trial of {}", it.spec.name));
+        let trial =
+            tried.map(|dependency| format!("waiting for the trial of {}", dependency.spec.name));
         self.unmet_dependency.clone().or(trial)
     }
 
     /// Whether restarts wait for another service, regardless of a trial of this one.
     pub(crate) fn restart_obstacle(&self) -> bool {
-        let followed = self.service.spec.depends_on.iter().filter(|other| other.restart);
-        let mut followed = followed.filter_map(|other| self.state.service_by_name(&other.service));
+        let mut followed = self
+            .service
+            .spec
+            .depends_on
+            .iter()
+            .filter(|other| other.restart)
+            .filter_map(|other| self.state.service_by_name(&other.service));
         self.unmet_dependency.is_some()
             || followed.any(|other| self.state.trial_before(other).is_some())
     }

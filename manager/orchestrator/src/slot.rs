@@ -38,7 +38,7 @@ impl<'s> Slot<'s> {
     /// The tasks that were created after `task`. They include those of an update or a trial that was rolled back.
     pub(crate) fn successors(&self, task: &Task) -> impl DoubleEndedIterator<Item = &'s Task> {
         let index = self.tasks.iter().position(|other| other.id == task.id);
-        self.tasks[index.map_or(self.tasks.len(), |it| it + 1)..].iter().copied()
+        self.tasks[index.map_or(self.tasks.len(), |index| index + 1)..].iter().copied()
     }
 
     /// The task that was created before `task`.

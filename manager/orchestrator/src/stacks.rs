@@ -60,7 +60,8 @@ fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
     let is_used = |id: &NetworkId| {
         let working = state.services().filter_map(|service| service.fallback());
         let mut networks = working.flat_map(|spec| &spec.task.networks);
-        state.check_network_removal(*id).is_err() || networks.any(|it| it.target.id() == Some(*id))
+        state.check_network_removal(*id).is_err()
+            || networks.any(|network| network.target.id() == Some(*id))
     };
     let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) =
         stack.leaving.iter().filter(is_left).partition(|id| is_used(id));

@@ -63,8 +63,10 @@ pub(crate) fn supervise(
         }
     }
     // An update does not wait for the old task on an unreachable node.
-    let outdated = absent.iter().filter(|task| view.is_dirty(task));
-    let outdated = outdated.filter(|task| is_superfluous(view, task, kept));
+    let outdated = absent
+        .iter()
+        .filter(|task| view.is_dirty(task))
+        .filter(|task| is_superfluous(view, task, kept));
     actions.extend(outdated.map(|task| desire(task, TaskState::Shutdown)));
     for old in draining {
         actions.extend(drain::finish(view, key, slot, old, kept, plan));
@@ -103,9 +105,10 @@ fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool
 /// are counted from consecutive tasks.
 fn end_of(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
     let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
-    match is_later && view.is_dirty(other) == view.is_dirty(kept) {
-        true => TaskState::Remove,
-        false => TaskState::Shutdown,
+    if is_later && view.is_dirty(other) == view.is_dirty(kept) {
+        TaskState::Remove
+    } else {
+        TaskState::Shutdown
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) fn plan(
     if trial.state == TrialState::Paused {
         return;
     }
-    let started_at = view.service.update_status.as_ref().map(|it| it.started_at);
+    let started_at = view.service.update_status.as_ref().map(|status| status.started_at);
     let status = |message| UpdateStatus {
         state: UpdateState::Updating,
         started_at: started_at.unwrap_or(view.now),
@@ -90,8 +90,7 @@ fn react_to_failures(
     status: &UpdateStatus,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
-    let failed = candidates.values().filter_map(|slot| failure(trial, slot));
-    let failed: Vec<&Task> = failed.collect();
+    let failed: Vec<&Task> = candidates.values().filter_map(|slot| failure(trial, slot)).collect();
     if let Some(first) = failed.first()
         && update::exceeds_ratio(view.update_config(), failed.len(), wanted)
     {
@@ -115,7 +114,7 @@ fn react_to_failures(
         );
     }
     // Unless it was rolled back.
-    if let Some(service) = plan.service.as_mut().filter(|it| it.open_trial().is_some()) {
+    if let Some(service) = plan.service.as_mut().filter(|service| service.open_trial().is_some()) {
         service.trial = Some(Trial { state: TrialState::Paused, share: 0, ..trial });
     }
     plan.service.is_some()
@@ -240,8 +239,7 @@ fn end(
     // No visitor returns to the stable tasks, even if a candidate is missing.
     let has_switched = trial.share == 100 && candidates.values().any(|slot| runs(view, slot));
     for (key, replaced) in stable {
-        let stops = replaced.live().map(|task| desire(task, TaskState::Shutdown));
-        let stops: Vec<_> = stops.collect();
+        let stops: Vec<_> = replaced.live().map(|task| desire(task, TaskState::Shutdown)).collect();
         match candidates.get(key) {
             _ if has_switched => plan.add(stops),
             Some(slot) if runs(view, slot) => plan.add(stops),

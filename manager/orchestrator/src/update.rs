@@ -123,8 +123,11 @@ fn next_slots(
         // The old tasks continue to run until the new ones can start.
         return Some(BTreeSet::new());
     }
-    let next = progress.stale.iter().take(room);
-    let next = next.filter(|(turn, _)| *turn != Turn::Running || !progress.is_retrying);
+    let next = progress
+        .stale
+        .iter()
+        .take(room)
+        .filter(|(turn, _)| *turn != Turn::Running || !progress.is_retrying);
     Some(next.map(|(_, key)| *key).collect())
 }
 
@@ -205,7 +208,7 @@ fn first_version_runs(view: &ServiceContext<'_>, slots: &BTreeMap<SlotKey, Slot<
         previous.needs_other_tasks(&service.spec)
             && tasks.any(|task| view.runs(task) && task.spec == previous.task)
     };
-    service.rollout.is_some_and(|it| it.working == Working::Neither)
+    service.rollout.is_some_and(|rollout| rollout.working == Working::Neither)
         && service.present_deployment().replaced != Outcome::Failed
         && service.previous_spec.as_ref().is_some_and(runs)
 }

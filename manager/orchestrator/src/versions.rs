@@ -43,16 +43,16 @@ impl Planner for VersionReaper {
 }
 
 fn actions(state: &State) -> Vec<Action> {
-    let has_old = state.secrets().any(|it| it.versions.len() > 1)
-        || state.configs().any(|it| it.versions.len() > 1);
+    let has_old = state.secrets().any(|secret| secret.versions.len() > 1)
+        || state.configs().any(|config| config.versions.len() > 1);
     if !has_old {
         return vec![];
     }
     let needed = store::without_delaying_raft(state.tasks_count(), || needed(state));
     let secrets =
-        state.secrets().filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));
+        state.secrets().filter_map(|secret| Some(Object::from(without_unneeded(secret, &needed)?)));
     let configs =
-        state.configs().filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));
+        state.configs().filter_map(|config| Some(Object::from(without_unneeded(config, &needed)?)));
     secrets.chain(configs).map(Action::Update).collect()
 }
 
@@ -87,9 +87,11 @@ fn without_unneeded<Id: Copy + Into<ContentId>>(
     content: &Content<Id>,
     needed: &Needed,
 ) -> Option<Content<Id>> {
-    let (id, newest) = (content.id.into(), content.newest());
+    let id = content.id.into();
+    let newest = content.newest();
     let mut kept = content.without_data();
-    kept.versions.retain(|it| it.number == newest || needed.contains(&(id, it.number)));
+    kept.versions
+        .retain(|version| version.number == newest || needed.contains(&(id, version.number)));
     (kept.versions.len() < content.versions.len()).then_some(kept)
 }
 
@@ -160,9 +162,9 @@ mod tests {
             let transaction = store::Transaction { now: Timestamp(2), actions };
             state.apply(Version { index: 2 }, &transaction).unwrap();
             let secret = state.secret(SecretId::from_number(1)).unwrap();
-            let numbers: Vec<_> = secret.versions.iter().map(|it| it.number).collect();
+            let numbers: Vec<_> = secret.versions.iter().map(|version| version.number).collect();
             assert_eq!(numbers, kept);
-            assert!(secret.versions.iter().all(|it| !it.data.is_empty()));
+            assert!(secret.versions.iter().all(|version| !version.data.is_empty()));
             assert_eq!(super::actions(&state), [], "nothing remains to be removed");
         }
     }

@@ -71,7 +71,8 @@ impl Raft {
         let keyring = ActiveSealer::new(Sealer::new(&keys[0], &keys[1..]));
 
         let opened = {
-            let (options, keyring) = (options.clone(), keyring.clone());
+            let options = options.clone();
+            let keyring = keyring.clone();
             tokio::task::spawn_blocking(move || open(&options, &keyring)).await
         };
         let opened = opened.map_err(|error| unopened(&options, &error))??;
@@ -313,8 +314,9 @@ impl Inner {
 
     /// Requests a snapshot when the log has grown by many bytes.
     fn spawn_compaction(&self) {
-        let (core, shared, token) =
-            (self.core.clone(), Arc::clone(&self.shared), self.token.clone());
+        let core = self.core.clone();
+        let shared = Arc::clone(&self.shared);
+        let token = self.token.clone();
         self.tasks.spawn(async move {
             loop {
                 tokio::select! {

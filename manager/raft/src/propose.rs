@@ -173,7 +173,7 @@ impl Inner {
     async fn separated(&self) {
         let mut status = self.status.clone();
         let mut was_separated = false;
-        while status.wait_for(|it| it.leader.is_none()).await.is_ok() {
+        while status.wait_for(|status| status.leader.is_none()).await.is_ok() {
             let is_separated = self.is_separated();
             if is_separated && was_separated {
                 return;

@@ -52,7 +52,7 @@ pub async fn force_new_group(
         let (in_log, in_snapshot) = files.last();
         let mut ops = vec![];
         let last = match (in_log, in_snapshot) {
-            (in_log, Some(snapshot)) if in_log.is_none_or(|it| it.index < snapshot.index) => {
+            (in_log, Some(snapshot)) if in_log.is_none_or(|last| last.index < snapshot.index) => {
                 // The snapshot was installed, but the entries that it replaces are still there.
                 ops = files.replace_entries(&snapshot)?;
                 snapshot
@@ -105,11 +105,11 @@ impl Raft {
     pub async fn responding_voters(&self) -> Vec<Member> {
         let inner = &self.inner;
         let members = self.current_status().members.into_iter();
-        let others = members.filter(|it| it.voter && it.id != self.member_id());
+        let others = members.filter(|member| member.voter && member.id != self.member_id());
         let checks: FuturesUnordered<_> = others
-            .map(|it| async move {
-                let checked = inner.health_check(it.id, &it.addr).await;
-                checked.is_ok().then_some(it)
+            .map(|member| async move {
+                let checked = inner.health_check(member.id, &member.addr).await;
+                checked.is_ok().then_some(member)
             })
             .collect();
         checks.filter_map(std::future::ready).collect().await
@@ -153,15 +153,17 @@ impl Files {
     /// The last entries of the log and the snapshot.
     fn last(&self) -> (Option<pb::LogId>, Option<pb::LogId>) {
         let entry = self.recovered.entries.last();
-        let in_log = entry.and_then(|it| it.log_id).or(self.recovered.purged);
+        let in_log = entry.and_then(|entry| entry.log_id).or(self.recovered.purged);
         let in_snapshot = self.snapshots.current();
-        (in_log, in_snapshot.and_then(|it| it.header.last_log_id))
+        (in_log, in_snapshot.and_then(|snapshot| snapshot.header.last_log_id))
     }
 
     /// Removes all entries, and lets the log start after `last`.
     fn replace_entries(&self, last: &pb::LogId) -> Result<Vec<Op>, Error> {
-        let purged = self.sealer.seal(record::PURGED, &last.encode_to_vec());
-        let purged = purged.map_err(failed_to("write log in", &self.options.dir))?;
+        let purged = self
+            .sealer
+            .seal(record::PURGED, &last.encode_to_vec())
+            .map_err(failed_to("write log in", &self.options.dir))?;
         let entries = self.recovered.on_disk.iter();
         let mut ops: Vec<Op> = entries
             .flat_map(|(index, parts)| (0..*parts).map(|part| record::entry_name(*index, part)))

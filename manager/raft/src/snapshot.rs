@@ -285,9 +285,13 @@ impl SnapshotFile {
         if self.disk.is_some() {
             return memory::new_file();
         }
-        let mut options = File::options();
-        let options = options.create(true).truncate(false).read(true).write(true);
-        options.mode(0o600).open(self.dir.join(TMP))
+        File::options()
+            .create(true)
+            .truncate(false)
+            .read(true)
+            .write(true)
+            .mode(0o600)
+            .open(self.dir.join(TMP))
     }
 
     /// The error for a file that starts with `magic`.

@@ -123,8 +123,9 @@ impl Peers {
         let generation = self.dialer.generation();
         let connection = {
             let mut connections = self.lock();
-            let known = connections.get(&key);
-            let known = known.filter(|it| it.generation == generation && !it.is_abandoned());
+            let known = connections.get(&key).filter(|connection| {
+                connection.generation == generation && !connection.is_abandoned()
+            });
             match known.cloned() {
                 Some(known) => known,
                 None => {
@@ -136,7 +137,7 @@ impl Peers {
         };
         let channel = connection.channel.clone().await.map_err(|reason| {
             let mut connections = self.lock();
-            let is_same = |it: &Connection| it.channel.ptr_eq(&connection.channel);
+            let is_same = |known: &Connection| known.channel.ptr_eq(&connection.channel);
             if connections.get(&key).is_some_and(is_same) {
                 connections.remove(&key);
             }
@@ -159,7 +160,8 @@ impl Peers {
     }
 
     fn connect(&self, addr: &str, generation: u64) -> Connection {
-        let (dialer, addr) = (Arc::clone(&self.dialer), addr.to_owned());
+        let dialer = Arc::clone(&self.dialer);
+        let addr = addr.to_owned();
         let channel = async move {
             match tokio::time::timeout(CONNECT_TIMEOUT, dialer.dial(&addr)).await {
                 Ok(dialled) => dialled.map_err(|error| failure::chain(error.as_ref())),
@@ -174,7 +176,7 @@ impl Peers {
     pub(crate) fn forget(&self, addr: &str, lane: Lane) {
         let mut connections = self.lock();
         let key = (addr.to_owned(), lane);
-        if connections.get(&key).is_some_and(|it| it.channel.peek().is_some()) {
+        if connections.get(&key).is_some_and(|connection| connection.channel.peek().is_some()) {
             connections.remove(&key);
         }
     }

@@ -250,7 +250,9 @@ fn member_starts_after_crash_during_key_rotation() {
         propose(&raft, 20..40).await;
         let crashes: Arc<Mutex<Vec<&str>>> = Arc::default();
         let progress = {
-            let (crashes, from, to) = (crashes.clone(), old.dir.clone(), dir.clone());
+            let crashes = crashes.clone();
+            let from = old.dir.clone();
+            let to = dir.clone();
             move |step| {
                 let mut crashes = crashes.lock().unwrap();
                 copy(&from, &to.join(format!("crash{}/raft", crashes.len())));
@@ -391,8 +393,12 @@ fn full_disk_stops_member_without_data_loss() {
         println!("full after {acked}: {error}");
         let mut status = raft.status();
         let failed = status.wait_for(|s| matches!(s.condition, MemberState::Failed { .. }));
-        let failed = tokio::time::timeout(Duration::from_secs(10), failed).await;
-        let failed = failed.expect("the failure is reported").unwrap().condition.clone();
+        let failed = tokio::time::timeout(Duration::from_secs(10), failed)
+            .await
+            .expect("the failure is reported")
+            .unwrap()
+            .condition
+            .clone();
         assert!(format!("{failed:?}").contains("No space left on device"), "{failed:?}");
         assert!(matches!(raft.propose(vec![0; 8]).await, Err(Error::Failed { .. })));
         assert!(numbers.all().len() as u64 >= acked);

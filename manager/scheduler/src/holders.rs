@@ -8,7 +8,8 @@ use types::{Node, NodeId, Task};
 
 /// The node that now has the volume of a task.
 pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId> {
-    let (mut node, mut has_moved) = (task.node_id?, false);
+    let mut node = task.node_id?;
+    let mut has_moved = false;
     for moving in state.volume_moves() {
         // A later task on the source has another volume with the same name.
         if moving.phase == MovePhase::Switched
@@ -16,7 +17,8 @@ pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId>
             && moving.volumes.contains(volume)
             && (has_moved || moving.tasks.contains(&task.id))
         {
-            (node, has_moved) = (moving.to, true);
+            node = moving.to;
+            has_moved = true;
         }
     }
     Some(node)

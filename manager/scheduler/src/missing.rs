@@ -53,8 +53,8 @@ pub fn note_missing_volumes(
                 && moving.volumes.contains(name)
         })
     };
-    let old = stored.description.iter().flat_map(|old| &old.volumes);
-    let old: BTreeSet<_> = old.map(|volume| &volume.name).collect();
+    let old: BTreeSet<_> =
+        stored.description.iter().flat_map(|old| &old.volumes).map(|volume| &volume.name).collect();
     let is_back = |volume: &NodeVolume| {
         volume.imported_at.is_set()
             || occasion == Occasion::Registration && !old.contains(&volume.name)

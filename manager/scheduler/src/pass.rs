@@ -58,7 +58,7 @@ impl<'a> Pass<'a> {
         let Some(first) = group.tasks().next() else {
             return true;
         };
-        let keys = self.state.cluster().map_or(&[][..], |it| &it.spec.trusted_keys);
+        let keys = self.state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         let mut requirements = Requirements::new(first.service_id, &first.spec, &first.host_ports)
             .trusting(keys, &first.spec);
         let before = self.claims.len();
@@ -78,7 +78,7 @@ impl<'a> Pass<'a> {
             let rest = group.tasks().skip(placed);
             // Finding the reason may have used up the budget.
             let limit = self.budget.max(TASKS_PER_PLAN / 2);
-            for task in rest.filter(|it| it.status.err != reason).take(limit) {
+            for task in rest.filter(|task| task.status.err != reason).take(limit) {
                 self.push(explanation(task, reason.clone(), self.now));
             }
             return false;
@@ -102,7 +102,7 @@ impl<'a> Pass<'a> {
         node: NodeId,
         needs: &Requirements<'_>,
     ) -> Option<String> {
-        let view = self.state.node(node).map(|it| PlannedNode::new(it, self.loads));
+        let view = self.state.node(node).map(|node| PlannedNode::new(node, self.loads));
         if let Some(obstacle) = view.and_then(|view| crate::missing::obstacle(view.node, task)) {
             return Some(obstacle);
         }
@@ -125,8 +125,7 @@ impl<'a> Pass<'a> {
             Nodes { state: self.state, loads: self.loads, requirements, failures: &failures };
         let mut spread = Spread::new(order, nodes);
         let tasks = || group.tasks().take(self.budget);
-        let placed = tasks().map_while(|task| Some((task, spread.place(task)?)));
-        let placed: Vec<_> = placed.collect();
+        let placed: Vec<_> = tasks().map_while(|task| Some((task, spread.place(task)?))).collect();
         let is_full = tasks().nth(placed.len()).is_some();
         for (task, node) in placed {
             if has_volumes(&task.spec) {
@@ -139,7 +138,7 @@ impl<'a> Pass<'a> {
 
     fn explain(&mut self, requirements: &Requirements<'_>) -> String {
         let nodes = self.state.nodes();
-        let views: Vec<_> = nodes.map(|it| PlannedNode::new(it, self.loads)).collect();
+        let views: Vec<_> = nodes.map(|node| PlannedNode::new(node, self.loads)).collect();
         self.budget = self.budget.saturating_sub(1 + views.len() / NODES_PER_TASK);
         match requirements.volumes {
             Some(nodes) => nodes.explain(requirements, &views),

@@ -90,8 +90,8 @@ impl Queue {
     /// The due groups. Preassigned tasks come first, as in Swarm. If resources are scarce, the longest
     /// waiting tasks have priority.
     pub(crate) fn due(&self) -> Vec<(GroupKey, &Group)> {
-        let due = self.due.iter();
-        let mut due: Vec<_> = due.filter_map(|key| Some((*key, self.groups.get(key)?))).collect();
+        let mut due: Vec<_> =
+            self.due.iter().filter_map(|key| Some((*key, self.groups.get(key)?))).collect();
         due.sort_by_cached_key(|(key, group)| {
             let oldest = group.tasks.keys().next().map(|(at, _, _)| *at);
             (key.node.is_none(), oldest)

@@ -71,21 +71,26 @@ impl Planner for Rebalancer {
     }
 
     fn resync(&mut self, state: &State) {
-        self.services = state.services().filter(|it| takes_part(it)).map(|it| it.id).collect();
-        self.arrived = state.nodes().filter(|it| is_ready(it)).map(|it| it.id).collect();
+        self.services = state
+            .services()
+            .filter(|service| takes_part(service))
+            .map(|service| service.id)
+            .collect();
+        self.arrived = state.nodes().filter(|node| is_ready(node)).map(|node| node.id).collect();
         self.ready_since.retain(|id, _| self.arrived.contains(id));
         self.is_changed = true;
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
+        let now = context.now;
         for node in std::mem::take(&mut self.arrived) {
             self.ready_since.entry(node).or_insert(now);
         }
         let mut plan = Plan::default();
         // A manager of an earlier version stores the label without raising the level.
         if self.services.is_empty()
-            || state.cluster().is_some_and(|it| it.feature_level < RELEASE_LEVEL)
+            || state.cluster().is_some_and(|cluster| cluster.feature_level < RELEASE_LEVEL)
         {
             return plan;
         }
@@ -97,8 +102,10 @@ impl Planner for Rebalancer {
         let includes_idle = self.idle_at.take_if(|at| *at <= now).is_some();
         if self.active_at.take_if(|at| *at <= now).is_some() || includes_idle {
             let services = self.services.iter().filter_map(|id| state.service(*id));
-            let due = services.filter(|it| includes_idle || it.rebalancing.is_active());
-            let due: Vec<&Service> = due.map(|it| &**it).collect();
+            let due: Vec<&Service> = services
+                .filter(|service| includes_idle || service.rebalancing.is_active())
+                .map(|service| &**service)
+                .collect();
             if !due.is_empty() {
                 let work = state.tasks_count() + due.len() * self.ready_since.len();
                 plan.transactions =
@@ -127,7 +134,7 @@ impl Rebalancer {
             }
         }
         let proven = self.ready_since.values().map(|since| since.plus(READY_MIN));
-        let rested = services.iter().map(|it| it.rebalancing.rests_until);
+        let rested = services.iter().map(|service| service.rebalancing.rests_until);
         if let Some(at) = proven.chain(rested).filter(|at| *at > now).min() {
             at_latest(&mut self.idle_at, at);
         }
@@ -152,7 +159,8 @@ impl Rebalancer {
             None if now < stored.rests_until => return stored.clone(),
             None => {}
         }
-        let (mut moves, mut busy) = (vec![], 0);
+        let mut moves = vec![];
+        let mut busy = 0;
         for moving in &stored.moves {
             match outcome(state, service, moving, now) {
                 Outcome::Failed(error) => return given_up(error, now.plus(REST)),

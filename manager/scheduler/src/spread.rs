@@ -61,7 +61,8 @@ pub(crate) struct Spread<'a> {
 
 impl<'a> Spread<'a> {
     pub(crate) fn new(order: &'a mut Order, nodes: Nodes<'a>) -> Self {
-        let (leaves, sorted) = (&order.leaves, &mut order.nodes);
+        let leaves = &order.leaves;
+        let sorted = &mut order.nodes;
         let mut tasks = vec![0; leaves.len()];
         // The numbers only choose between branches.
         if leaves.len() > 1 {
@@ -103,7 +104,7 @@ impl Nodes<'_> {
     }
 
     fn is_suitable(&self, id: NodeId) -> bool {
-        let node = self.state.node(id).map(|it| PlannedNode::new(it, self.loads));
+        let node = self.state.node(id).map(|node| PlannedNode::new(node, self.loads));
         node.is_some_and(|node| self.requirements.check(node).is_ok())
     }
 }
@@ -134,18 +135,19 @@ impl Branch<'_> {
 impl Leaf {
     fn select(&mut self, sorted: &SortedNodes, nodes: &Nodes<'_>) -> Option<NodeId> {
         let all = sorted.of_leaf(self.index);
-        let is_unused = |it: &Candidate| it.failures == 0 && it.service_tasks == 0;
+        let is_unused =
+            |candidate: &Candidate| candidate.failures == 0 && candidate.service_tasks == 0;
         if self.others.is_none() {
             let rest = all.range((self.after, Bound::Unbounded));
-            let mut unused = rest.map(|it| nodes.candidate(*it)).filter(is_unused);
-            if let Some(best) = unused.find(|it| nodes.is_suitable(it.id)) {
+            let mut unused = rest.map(|id| nodes.candidate(*id)).filter(is_unused);
+            if let Some(best) = unused.find(|candidate| nodes.is_suitable(candidate.id)) {
                 self.after = Bound::Excluded((best.live, best.id));
                 return Some(best.id);
             }
         }
         let others = self.others.get_or_insert_with(|| {
-            let candidates = all.iter().map(|it| nodes.candidate(*it));
-            candidates.filter(|it| !is_unused(it)).map(Reverse).collect()
+            let candidates = all.iter().map(|id| nodes.candidate(*id));
+            candidates.filter(|candidate| !is_unused(candidate)).map(Reverse).collect()
         });
         while let Some(Reverse(best)) = others.pop() {
             if nodes.is_suitable(best.id) {

@@ -43,8 +43,8 @@ impl Authority {
             Some(next) => (&next.cert_pem, &next.key_pem, next.cross_signed_pem.as_str()),
             None => (&current.cert_pem, &current.key_pem, ""),
         };
-        let is_for_root = |it: &&ExternalCa| {
-            let root = match it.ca_cert_pem.trim() {
+        let is_for_root = |ca: &&ExternalCa| {
+            let root = match ca.ca_cert_pem.trim() {
                 "" => current.cert_pem.trim(),
                 root => root,
             };
@@ -91,9 +91,9 @@ impl Authority {
             let reason = "an external CA signs the certificates of this swarm";
             return Err(IssueError::Authority(reason.to_owned()));
         };
-        let chain =
-            root.issue(request.csr_pem, request.subject, request.validity, request.issued_at);
-        let chain = chain.map_err(|error| IssueError::Request(error.to_string()))?;
+        let chain = root
+            .issue(request.csr_pem, request.subject, request.validity, request.issued_at)
+            .map_err(|error| IssueError::Request(error.to_string()))?;
         Ok(self.cross_signed(chain))
     }
 
@@ -115,10 +115,10 @@ impl Authority {
         request: &SigningRequest<'_>,
     ) -> Result<String, IssueError> {
         let mut why = String::new();
-        for it in external_cas {
+        for ca in external_cas {
             let authority = external_ca::ExternalCa {
-                url: &it.url,
-                profile: it.options.get("profile").map_or("", String::as_str),
+                url: &ca.url,
+                profile: ca.options.get("profile").map_or("", String::as_str),
                 roots: self.roots.clone(),
             };
             let signed = authority.sign(tls, request.csr_pem, request.subject).await;
@@ -128,12 +128,12 @@ impl Authority {
                         check_issued(&chain, request.csr_pem, request.subject, &self.roots);
                     match checked {
                         Ok(()) => return Ok(chain),
-                        Err(error) => why = format!("external CA {}: {error}", it.url),
+                        Err(error) => why = format!("external CA {}: {error}", ca.url),
                     }
                 }
                 Err(error) => why = failure::chain(&error),
             }
-            tracing::warn!(url = it.url, reason = why, "external CA failed to sign certificate");
+            tracing::warn!(url = ca.url, reason = why, "external CA failed to sign certificate");
         }
         Err(IssueError::Authority(why))
     }

@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn limit_applies_per_address_and_window() {
-        let (guesser, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let guesser = IpAddr::from([10, 0, 0, 1]);
+        let other = IpAddr::from([10, 0, 0, 2]);
         let start = Timestamp::from_secs(1000);
         let mut bad = BadTokens::default();
         for number in 0..TRIES_MAX {

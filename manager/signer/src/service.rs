@@ -146,7 +146,8 @@ impl Signer {
                 }
             };
             let issued = self.sign(cluster, pending, &request.csr_pem).await?;
-            let (id, role) = (issued.subject.node_id, issued.subject.role);
+            let id = issued.subject.node_id;
+            let role = issued.subject.role;
             let node = issued.node.clone().into();
             let mut actions = vec![match entry.replaced {
                 Some(_) => Action::Update(node),
@@ -290,8 +291,8 @@ impl Ca for Signer {
         let key = request.extensions().get::<ConnInfo>();
         // A forwarded request does not use the node's own connection, so the connection's key is
         // not the node's.
-        let key = key.filter(|_| origin.forwarded_by.is_none());
-        let key = key.and_then(|connection| connection.key);
+        let key =
+            key.filter(|_| origin.forwarded_by.is_none()).and_then(|connection| connection.key);
         let request = request.into_inner();
         let issued = match (request.token.as_str(), &peer) {
             ("", None) => return Err(status(IssueError::NoCredential)),

@@ -57,15 +57,15 @@ impl Admission for Declarations {
         addr: &str,
     ) -> Result<(), raft::Error> {
         let caller = caller.get::<Origin>().and_then(Origin::node);
-        let node_id = caller.map(|node| node.node_id);
-        let node_id = node_id.ok_or_else(|| raft::Error::Refused {
+        let node_id = caller.map(|node| node.node_id).ok_or_else(|| raft::Error::Refused {
             reason: "only nodes can join the Raft group".to_owned(),
         })?;
         if self.raft.is_removed(id) {
             return Err(raft::Error::MemberRemoved { id });
         }
         let group = self.raft.current_status();
-        if group.members.iter().any(|it| it.id == id && it.voter && it.addr != addr) {
+        if group.members.iter().any(|member| member.id == id && member.voter && member.addr != addr)
+        {
             // First, because the group may need the vote of this member to change the store.
             self.raft.add_member(id, addr).await?;
         }

@@ -47,10 +47,8 @@ impl Undeclared {
     fn update(&mut self, undeclared: &BTreeSet<u64>, declared: BTreeSet<u64>, now: Instant) {
         self.removals.retain(|id, _| undeclared.contains(id));
         for id in undeclared {
-            let timeout = match self.declared.contains(id) {
-                true => Duration::ZERO,
-                false => UNDECLARED_TIMEOUT,
-            };
+            let timeout =
+                if self.declared.contains(id) { Duration::ZERO } else { UNDECLARED_TIMEOUT };
             self.removals.entry(*id).or_insert(now + timeout);
         }
         self.declared = declared;
@@ -73,10 +71,13 @@ pub(crate) fn plan<'a>(
     if group.is_changing {
         return vec![Step::Complete];
     }
-    let members: BTreeMap<u64, &Member> = group.members.iter().map(|it| (it.id, it)).collect();
+    let members: BTreeMap<u64, &Member> =
+        group.members.iter().map(|member| (member.id, member)).collect();
     let mut unknown: BTreeSet<u64> = members.keys().copied().collect();
-    let (mut releases, mut additions) = (vec![], vec![]);
-    let (mut removals, mut known) = (BTreeSet::new(), BTreeSet::new());
+    let mut releases = vec![];
+    let mut additions = vec![];
+    let mut removals = BTreeSet::new();
+    let mut known = BTreeSet::new();
     for node in nodes {
         let is_worker = node.spec.role == NodeRole::Worker;
         let Some(declared) = &node.manager_status else {
@@ -113,8 +114,8 @@ pub(crate) fn plan<'a>(
 
 /// Whether the reachable voters are a quorum after the removal of a member.
 fn keeps_quorum_without(group: &Status, member: &Member) -> bool {
-    let voters = || group.members.iter().filter(|it| it.voter && it.id != member.id);
-    let reachable = voters().filter(|it| it.reachable).count();
+    let voters = || group.members.iter().filter(|other| other.voter && other.id != member.id);
+    let reachable = voters().filter(|voter| voter.reachable).count();
     !member.voter || reachable > voters().count() / 2
 }
 

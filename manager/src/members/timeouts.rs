@@ -12,11 +12,12 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped, or until the Raft member stops.
 pub(super) async fn store_factor(context: &LoopContext) {
-    let (store, mut status) = (&context.leader.store, context.leader.raft.status());
-    let stored = || store.state().cluster().map_or(1, |it| it.timeout_factor.max(1));
+    let store = &context.leader.store;
+    let mut status = context.leader.raft.status();
+    let stored = || store.state().cluster().map_or(1, |cluster| cluster.timeout_factor.max(1));
     loop {
-        let other = status.wait_for(|it| it.timeout_factor != stored()).await;
-        let Ok(timeout_factor) = other.map(|it| it.timeout_factor) else {
+        let other = status.wait_for(|status| status.timeout_factor != stored()).await;
+        let Ok(timeout_factor) = other.map(|status| status.timeout_factor) else {
             return;
         };
         tokio::time::sleep(SETTLE_TIME).await;

@@ -91,7 +91,8 @@ impl AddressRange {
 /// First and last host address of a subnet. Excludes the network address (IPv4) or the
 /// subnet-router anycast address (IPv6), and the IPv4 broadcast address.
 fn hosts(subnet: IpNet) -> (u128, u128) {
-    let (low, high) = (number(subnet.network()), number(subnet.broadcast()));
+    let low = number(subnet.network());
+    let high = number(subnet.broadcast());
     match subnet {
         // Point-to-point links (RFC 3021) and single addresses have no such addresses.
         IpNet::V4(net) if net.prefix_len() >= 31 => (low, high),

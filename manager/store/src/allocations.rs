@@ -43,7 +43,8 @@ impl Allocations {
 
     /// All allocated addresses of a network, in order.
     pub fn addresses(&self, network: NetworkId) -> impl Iterator<Item = (IpAddr, AddressOwner)> {
-        let (first, last) = (IpAddr::from([0; 4]), IpAddr::from(u128::MAX.to_be_bytes()));
+        let first = IpAddr::from([0; 4]);
+        let last = IpAddr::from(u128::MAX.to_be_bytes());
         self.addresses
             .range((network, first)..=(network, last))
             .map(|((_, address), holder)| (*address, *holder))
@@ -67,7 +68,8 @@ impl Allocations {
         protocol: Protocol,
         port: u16,
     ) -> impl Iterator<Item = (ServiceId, PublishMode)> {
-        let (low, high) = (PublishMode::Ingress, PublishMode::Host);
+        let low = PublishMode::Ingress;
+        let high = PublishMode::Host;
         self.ports
             .range((protocol, port, ServiceId::MIN, low)..=(protocol, port, ServiceId::MAX, high))
             .map(|(_, _, service, mode)| (*service, *mode))
@@ -99,8 +101,8 @@ impl Allocations {
     /// Number of free addresses in a subnet.
     pub fn free(&self, network: &Network, subnet: &Subnet) -> u128 {
         let range = AddressRange::of(network, subnet);
-        let held = self.addresses(network.id);
-        let held = held.filter(|(address, _)| range.contains(*address)).count();
+        let held =
+            self.addresses(network.id).filter(|(address, _)| range.contains(*address)).count();
         range.count().saturating_sub(held as u128)
     }
 
@@ -116,7 +118,7 @@ impl Allocations {
         if subnets.is_empty() || !subnets.iter().all(is_full) {
             return None;
         }
-        let subnets: Vec<String> = subnets.iter().map(|it| it.subnet.to_string()).collect();
+        let subnets: Vec<String> = subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
         Some(format!(
             "network {} has no free address in {}: waiting for a release",
             network.spec.name,
@@ -245,8 +247,8 @@ impl Allocations {
 
 /// Stored networks that a service requests or still has an address on.
 fn networks_of(service: &Service) -> BTreeSet<NetworkId> {
-    let requested = service.spec.task.networks.iter();
-    let requested = requested.filter_map(|attachment| attachment.target.id());
+    let requested =
+        service.spec.task.networks.iter().filter_map(|attachment| attachment.target.id());
     let held = service.endpoint.virtual_ips.iter().map(|vip| vip.network);
     requested.chain(held).collect()
 }
@@ -279,7 +281,8 @@ pub fn allocated_port(service: &Service, requested: &PublishedPort) -> Option<u1
 /// Returns overlapping address ranges of two networks, that of `a` first. Ranges of `macvlan` and
 /// `ipvlan` networks may overlap, because these networks use separate devices.
 pub(crate) fn networks_overlap(a: &Network, b: &Network) -> Option<(IpNet, IpNet)> {
-    let (a, b) = (ranges(a), ranges(b));
+    let a = ranges(a);
+    let b = ranges(b);
     a.iter().find_map(|mine| {
         let theirs = b
             .iter()

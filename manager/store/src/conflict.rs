@@ -179,8 +179,10 @@ impl State {
         let Some(network) = self.network(id) else {
             return Ok(());
         };
-        let services = self.allocations().services_on(id);
-        let services = services.filter_map(|id| Some(self.service(id)?.spec.name.clone()));
+        let services = self
+            .allocations()
+            .services_on(id)
+            .filter_map(|id| Some(self.service(id)?.spec.name.clone()));
         let routed = self.routes().filter(|_| network.spec.ingress).map(|(_, service)| service);
         let publishing = self.services().filter(|service| {
             network.spec.ingress && ports_of(service).any(|p| p.mode == PublishMode::Ingress)
@@ -188,9 +190,11 @@ impl State {
         let names: std::collections::BTreeSet<String> = services
             .chain(publishing.chain(routed).map(|service| service.spec.name.clone()))
             .collect();
-        let tasks = self.allocations().tasks_on(id);
-        let tasks = tasks.filter_map(|id| self.task(id));
-        let (local, tasks): (Vec<_>, Vec<_>) = tasks.partition(|task| task.is_local());
+        let (local, tasks): (Vec<_>, Vec<_>) = self
+            .allocations()
+            .tasks_on(id)
+            .filter_map(|id| self.task(id))
+            .partition(|task| task.is_local());
         let names_of = |tasks: Vec<&std::sync::Arc<types::Task>>| {
             tasks.into_iter().map(|task| task.name()).collect()
         };
@@ -239,8 +243,7 @@ impl State {
         service: &Service,
         endpoint: &types::network::Endpoint,
     ) -> bool {
-        let ports = endpoint.ports.iter();
-        let mut ports = ports.filter(|port| port.published_port != 0);
+        let mut ports = endpoint.ports.iter().filter(|port| port.published_port != 0);
         ports.all(|port| self.check_port(service.id, port).is_ok())
             && endpoint.virtual_ips.iter().all(|vip| {
                 let holder = self.allocations().holder(vip.network, vip.address.addr());

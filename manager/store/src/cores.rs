@@ -9,9 +9,10 @@ pub const TASKS_PER_PLAN: usize = 5_000;
 /// work of this one. Otherwise, planners could occupy all threads until the followers elect the next leader.
 pub fn without_delaying_raft<T>(tasks: usize, work: impl FnOnce() -> T) -> T {
     let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    match tasks > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {
-        true => tokio::task::block_in_place(work),
-        false => work(),
+    if tasks > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }
 
@@ -39,7 +40,8 @@ pub(crate) fn both<A: Send, B>(
         return (first(), second());
     }
     std::thread::scope(|scope| {
-        let (first, second) = (scope.spawn(first), second());
+        let first = scope.spawn(first);
+        let second = second();
         (result_of(first), second)
     })
 }

@@ -53,14 +53,19 @@ impl State {
     /// The service with an open trial whose end the rolling update of this one awaits: itself, or one with which
     /// it restarts.
     pub fn trial_before<'s>(&'s self, service: &'s Service) -> Option<&'s Service> {
-        let (mut open, mut seen) = (vec![service], BTreeSet::new());
+        let mut open = vec![service];
+        let mut seen = BTreeSet::new();
         while let Some(service) = open.pop() {
             if service.open_trial().is_some() {
                 return Some(service);
             }
-            let followed = service.spec.depends_on.iter().filter(|it| it.restart);
-            let followed = followed.filter_map(|it| Some(&**self.service_by_name(&it.service)?));
-            open.extend(followed.filter(|it| seen.insert(it.id)));
+            let followed = service
+                .spec
+                .depends_on
+                .iter()
+                .filter(|dependency| dependency.restart)
+                .filter_map(|dependency| Some(&**self.service_by_name(&dependency.service)?));
+            open.extend(followed.filter(|dependency| seen.insert(dependency.id)));
         }
         None
     }
@@ -82,7 +87,7 @@ impl State {
         let run = service.job_iteration();
         let tasks = self.tasks_of_service(service.id);
         for task in
-            tasks.filter(|it| it.job_iteration == run && it.desired_state < TaskState::Remove)
+            tasks.filter(|task| task.job_iteration == run && task.desired_state < TaskState::Remove)
         {
             let node = task.node_id.filter(|_| task.slot == 0);
             let last = slots.entry((task.slot, node)).or_insert(task);

@@ -31,8 +31,11 @@ impl State {
     /// If that is the deployment before the one in progress, the changes that both sides have received since then
     /// stay. A version that has not passed its trial gets another one.
     pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
-        let history = self.history(ObjectId::Service(service.id)).iter();
-        let history: Vec<_> = history.filter_map(|entry| Some((entry, entry.spec()?))).collect();
+        let history: Vec<_> = self
+            .history(ObjectId::Service(service.id))
+            .iter()
+            .filter_map(|entry| Some((entry, entry.spec()?)))
+            .collect();
         let is_previous = service.previous_spec.as_ref() == Some(&earlier);
         let previous_number = service.rollout().previous_number;
         let mut entries = history.iter();

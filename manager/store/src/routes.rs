@@ -84,7 +84,7 @@ impl State {
     pub fn routes_with(&self, content: ContentId) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         let tls = match content {
             ContentId::Secret(id) => {
-                self.secret(id).map(|it| Tls::Secret(it.spec.name.to_lowercase()))
+                self.secret(id).map(|secret| Tls::Secret(secret.spec.name.to_lowercase()))
             }
             ContentId::Config(_) => None,
         };
@@ -92,14 +92,17 @@ impl State {
     }
 
     fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
-        let routes = self.routes.0.range((host, String::new(), ServiceId::MIN)..);
-        let routes = routes.take_while(|_| self.cluster_with_routes().is_some());
+        let routes = self
+            .routes
+            .0
+            .range((host, String::new(), ServiceId::MIN)..)
+            .take_while(|_| self.cluster_with_routes().is_some());
         routes.filter_map(|((_, _, id), route)| Some((&**route, self.service(*id)?)))
     }
 
     /// Below this level, managers of earlier versions must come to the same result. They see a plain label.
     fn cluster_with_routes(&self) -> Option<&Arc<Cluster>> {
-        self.cluster().filter(|it| it.feature_level >= ROUTE_LEVEL)
+        self.cluster().filter(|cluster| cluster.feature_level >= ROUTE_LEVEL)
     }
 
     /// Whether a node runs a proxy while routes exist.
@@ -118,7 +121,7 @@ impl State {
     /// The part of [`Self::check_service`] that only applies once the cluster has the feature level for routes. The plan
     /// of the first route precedes that.
     pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
-        let settings = self.cluster().map(|it| it.proxy_settings()).unwrap_or_default();
+        let settings = self.cluster().map(|cluster| cluster.proxy_settings()).unwrap_or_default();
         let routes = spec.routes();
         let is_of_proxy = |port: &&PublishedPort| {
             port.protocol == Protocol::Tcp && settings.ports().contains(&port.published_port)
@@ -154,8 +157,10 @@ impl State {
         {
             return Err((RefusalReason::NotFound, format!("secret {name}")));
         }
-        for (other, service) in self.routes_of_host(&route.host).filter(|(_, it)| it.id != id) {
-            let (name, owner) = (other.name(), &service.spec.name);
+        for (other, service) in self.routes_of_host(&route.host).filter(|(_, other)| other.id != id)
+        {
+            let name = other.name();
+            let owner = &service.spec.name;
             if other.path == route.path {
                 return conflict(format!(
                     "route {name} already belongs to service {owner}: remove it there first"
@@ -187,7 +192,7 @@ impl State {
                 protocol: Protocol::Tcp,
                 ..PublishedPort::default()
             };
-            let user = holder.map(|it| format!("service {}", it.spec.name));
+            let user = holder.map(|holder| format!("service {}", holder.spec.name));
             if let Some(user) = user.as_deref().or_else(|| self.own_purpose(&port)) {
                 return conflict(format!(
                     "routes need port {published_port}/tcp, which is in use by {user}: free it, or select other \

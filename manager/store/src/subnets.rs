@@ -97,16 +97,17 @@ impl SubnetAllocator {
             return Ok(network.subnets.clone());
         }
         let chosen = |v4: bool| {
-            let pools = network.spec.pools.iter();
-            let pools = pools.filter(move |pool| matches!(pool.subnet, IpNet::V4(_)) == v4);
+            let pools = network
+                .spec
+                .pools
+                .iter()
+                .filter(move |pool| matches!(pool.subnet, IpNet::V4(_)) == v4);
             pools.map(|pool| (pool.subnet, pool.gateway)).collect::<Vec<_>>()
         };
-        let (mut v4, mut v6) = (chosen(true), chosen(false));
+        let mut v4 = chosen(true);
+        let mut v6 = chosen(false);
         if v4.is_empty() {
-            let pools = match network.spec.ingress {
-                true => &self.pools.ingress,
-                false => &self.pools.v4,
-            };
+            let pools = if network.spec.ingress { &self.pools.ingress } else { &self.pools.v4 };
             v4.push((self.taken.cut(pools, "IPv4")?, None));
         }
         while network.spec.ipv6 && v6.len() < v4.len() {
@@ -131,8 +132,8 @@ impl SubnetAllocator {
     /// Allocates a VNI for each subnet: those requested by the user, then those after the highest
     /// used one, and finally the lowest free ones.
     fn vnis(&mut self, network: &Network, count: usize) -> Result<Vec<u32>, Error> {
-        let listed = network.spec.options.get(VNIS_KEY);
-        let listed = listed.into_iter().flat_map(|list| list.split(','));
+        let listed =
+            network.spec.options.get(VNIS_KEY).into_iter().flat_map(|list| list.split(','));
         let mut chosen: Vec<u32> = listed.filter_map(|id| id.trim().parse().ok()).collect();
         for vni in &chosen {
             if let Some(owner) = self.vnis.get(vni) {
@@ -214,7 +215,7 @@ impl UsedRanges {
             chosen.chain(given).for_each(|net| used.add(net));
         }
         let descriptions = state.nodes().filter_map(|node| node.description.as_ref());
-        for subnet in descriptions.flat_map(|it| it.network.used_subnets()) {
+        for subnet in descriptions.flat_map(|description| description.network.used_subnets()) {
             // A malicious node could otherwise claim all addresses of the ingress network.
             if !is_class_e(&subnet) {
                 used.add(subnet);

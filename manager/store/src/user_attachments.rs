@@ -26,9 +26,10 @@ impl State {
             return Err((RefusalReason::NotFound, format!("network {}", attachment.network)));
         };
         let name = &network.spec.name;
-        let for_services = match task.is_local() {
-            true => ", or with `--driver bridge` for one node".to_owned(),
-            false => format!(", or update the service with --network-add {name}"),
+        let for_services = if task.is_local() {
+            ", or with `--driver bridge` for one node".to_owned()
+        } else {
+            format!(", or update the service with --network-add {name}")
         };
         if !network.spec.driver.is_global() {
             return conflict(format!(
@@ -54,7 +55,7 @@ impl State {
             };
             if !is_given(address.addr()) {
                 let subnets: Vec<_> =
-                    network.subnets.iter().map(|it| it.subnet.to_string()).collect();
+                    network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
                 return conflict(format!(
                     "{} is not an available address of network {name}: its subnets are {}",
                     address.addr(),
@@ -89,8 +90,8 @@ impl State {
             }
             let mut subnets = network.subnets.iter();
             if !subnets.any(|subnet| subnet.subnet.contains(address)) {
-                let all = network.subnets.iter();
-                let all: Vec<_> = all.map(|it| it.subnet.to_string()).collect();
+                let all: Vec<_> =
+                    network.subnets.iter().map(|subnet| subnet.subnet.to_string()).collect();
                 return malformed(format!(
                     "{address} is not in a subnet of network {name}: valid subnets are {}",
                     all.join(", ")
@@ -100,9 +101,10 @@ impl State {
         let mut vnis: Vec<u32> = network.subnets.iter().map(|subnet| subnet.vni).collect();
         vnis.dedup();
         for vni in vnis {
-            let segment: Vec<_> = network.subnets.iter().filter(|it| it.vni == vni).collect();
+            let segment: Vec<_> =
+                network.subnets.iter().filter(|subnet| subnet.vni == vni).collect();
             let is_in_segment =
-                |address: &IpAddr| segment.iter().any(|it| it.subnet.contains(address));
+                |address: &IpAddr| segment.iter().any(|subnet| subnet.subnet.contains(address));
             if !requested.iter().all(is_in_segment) {
                 continue;
             }
@@ -120,8 +122,7 @@ impl State {
                 return Ok(allocated);
             }
         }
-        let why = self.allocations().exhaustion(network);
-        let why = why.unwrap_or_else(|| {
+        let why = self.allocations().exhaustion(network).unwrap_or_else(|| {
             format!("network {name} has no subnet yet, or no segment with all requested addresses")
         });
         Err((RefusalReason::Conflict, why))

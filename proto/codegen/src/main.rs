@@ -28,8 +28,9 @@ fn main() -> Result<()> {
 /// Cargo sets the variable when it runs this program, which another checkout may have compiled.
 fn proto_crate() -> PathBuf {
     let is_own = std::env::var("CARGO_PKG_NAME").is_ok_and(|name| name == env!("CARGO_PKG_NAME"));
-    let own = std::env::var_os("CARGO_MANIFEST_DIR").filter(|_| is_own);
-    let own = own.map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    let own = std::env::var_os("CARGO_MANIFEST_DIR")
+        .filter(|_| is_own)
+        .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
     own.join("..")
 }
 
@@ -51,7 +52,8 @@ fn generate(directory: &Path) -> Result<()> {
     for file in &descriptors.file {
         for service in &file.service {
             for method in &service.method {
-                let (package, service) = (file.package(), service.name());
+                let package = file.package();
+                let service = service.name();
                 let path = format!("/{package}.{service}/{}", method.name());
                 writeln!(rpcs, "    \"{path}\",")?;
                 let request = method.input_type().replace('.', "::");
@@ -67,7 +69,8 @@ fn generate(directory: &Path) -> Result<()> {
         directory.join("decode_request.rs"),
         format!("match path {{\n{arms}    _ => None,\n}}\n"),
     )?;
-    let builder = BOXED.iter().fold(tonic_prost_build::configure(), |it, path| it.boxed(path));
+    let builder =
+        BOXED.iter().fold(tonic_prost_build::configure(), |builder, path| builder.boxed(path));
     builder
         // Ordered maps, because messages are compared by their bytes.
         .btree_map(".")

@@ -58,7 +58,7 @@ pub fn encode_event(event: &Event) -> Vec<u8> {
 
 /// Decodes the result of [`encode_event`].
 pub fn decode_event(bytes: &[u8]) -> Result<Event, ConvertError> {
-    let message = events::Event::decode(bytes);
-    let message = message.map_err(|error| ConvertError::new("", error.to_string()))?;
+    let message =
+        events::Event::decode(bytes).map_err(|error| ConvertError::new("", error.to_string()))?;
     message.try_into()
 }

@@ -153,12 +153,16 @@ where
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let origin = request.extensions().get::<Origin>().filter(|origin| {
-            let users = [Caller::Local, Caller::Operator, Caller::Reader];
-            // The manager that has forwarded a request has recorded it.
-            users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
-        });
-        let Some(&origin) = origin.filter(|_| is_recorded(request.uri().path())) else {
+        let Some(&origin) = request
+            .extensions()
+            .get::<Origin>()
+            .filter(|origin| {
+                let users = [Caller::Local, Caller::Operator, Caller::Reader];
+                // The manager that has forwarded a request has recorded it.
+                users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
+            })
+            .filter(|_| is_recorded(request.uri().path()))
+        else {
             return self.inner.call(request).boxed();
         };
         // Only this instance of the service is known to be ready.

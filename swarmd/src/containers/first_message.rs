@@ -69,9 +69,12 @@ pub(super) fn arguments(message: &[u8]) -> Option<Vec<String>> {
 }
 
 fn command(message: &[u8]) -> Option<String> {
-    let word = |word: &String| match word.is_empty() || word.contains(char::is_whitespace) {
-        true => format!("{word:?}"),
-        false => word.clone(),
+    let word = |word: &String| {
+        if word.is_empty() || word.contains(char::is_whitespace) {
+            format!("{word:?}")
+        } else {
+            word.clone()
+        }
     };
     let words: Vec<String> = arguments(message)?.iter().map(word).collect();
     Some(words.join(" "))
@@ -153,8 +156,11 @@ mod tests {
             let sent = if first.len() < 10 { first.clone() } else { sent };
             // The size of the parts that arrive differs from that of the messages.
             for size in [1, 7, 1000] {
-                let parts = sent.chunks(size).map(Bytes::copy_from_slice);
-                let parts: Vec<_> = parts.map(|it| Ok::<_, Status>(Frame::data(it))).collect();
+                let parts: Vec<_> = sent
+                    .chunks(size)
+                    .map(Bytes::copy_from_slice)
+                    .map(|bytes| Ok::<_, Status>(Frame::data(bytes)))
+                    .collect();
                 let body = Body::new(StreamBody::new(futures::stream::iter(parts)));
                 let (found, body) = subject(method, body).await.unwrap();
                 assert_eq!(found, expected, "{method}");

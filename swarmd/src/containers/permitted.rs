@@ -24,20 +24,20 @@ impl Respond for PermittedContainers {
         &self,
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
-        let manager = request.extensions().get::<Origin>().and_then(Origin::node);
-        let manager = manager.map(|node| node.node_id);
+        let manager =
+            request.extensions().get::<Origin>().and_then(Origin::node).map(|node| node.node_id);
         let id = request.headers().get(PERMISSION_KEY);
         let id = id.and_then(|id| id.to_str().ok());
         let (Some(manager), Some(id)) = (manager, id) else {
             return Err(Status::invalid_argument("only managers send requests here"));
         };
         let method = method(&request);
-        let permitted = self.permissions.take(id, manager, &method).await;
-        let permitted = permitted.ok_or_else(|| {
+        let permitted = self.permissions.take(id, manager, &method).await.ok_or_else(|| {
             Status::permission_denied("the leader has not permitted this request: try again")
         })?;
         request.extensions_mut().insert(TasksOnly);
-        let (containers, stop) = (&self.containers, self.stop.clone());
+        let containers = &self.containers;
+        let stop = self.stop.clone();
         Ok(containers.respond(request, &permitted, stop).await)
     }
 }

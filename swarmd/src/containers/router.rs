@@ -108,10 +108,7 @@ impl ContainerRouter {
 
     /// `is_local` is whether the user may use the socket of this node. Others only reach tasks.
     async fn container(&self, key: &str, is_local: bool) -> Result<Target, Status> {
-        let local = match is_local {
-            true => self.containers.find(key).await,
-            false => Ok(None),
-        };
+        let local = if is_local { self.containers.find(key).await } else { Ok(None) };
         let api = match &local {
             Ok(Some(found)) if found.is_exact => {
                 self.check_is_no_service(key)?;
@@ -181,13 +178,13 @@ impl ContainerRouter {
         let headers = request.headers_mut();
         headers.remove(CONTAINER_KEY);
         headers.remove(NODE_KEY);
-        let permission = HeaderValue::try_from(permission);
-        let permission = permission.map_err(|error| Status::internal(error.to_string()))?;
+        let permission = HeaderValue::try_from(permission)
+            .map_err(|error| Status::internal(error.to_string()))?;
         headers.insert(PERMISSION_KEY, permission);
         // They describe the connection of the user.
         *request.extensions_mut() = http::Extensions::new();
-        let response = connection.oneshot(request).await;
-        let response = response.map_err(|error| unreachable(chain(&error)))?;
+        let response =
+            connection.oneshot(request).await.map_err(|error| unreachable(chain(&error)))?;
         let stop = self.stop.clone();
         Ok(ResponseBody::wrap(response, node.hostname, stop, guard))
     }
@@ -195,8 +192,11 @@ impl ContainerRouter {
 
 impl Respond for ContainerRouter {
     async fn respond(&self, request: http::Request<Body>) -> Result<http::Response<Body>, Status> {
-        let origin = request.extensions().get::<Origin>().copied();
-        let origin = origin.ok_or_else(|| Status::internal("the caller is unknown"))?;
+        let origin = request
+            .extensions()
+            .get::<Origin>()
+            .copied()
+            .ok_or_else(|| Status::internal("the caller is unknown"))?;
         if !matches!(origin.peer, CallerIdentity::Local(_) | CallerIdentity::Client(_)) {
             let problem = "managers send requests to the node of the container";
             return Err(Status::failed_precondition(problem));
@@ -243,7 +243,8 @@ impl ContainerRouter {
         let target = self.target(request.headers(), is_local).await?;
         let (parts, body) = request.into_parts();
         let (subject, body) = subject(&described.method, body).await?;
-        (described.subject, described.task) = (subject, target.task);
+        described.subject = subject;
+        described.task = target.task;
         let mut request = http::Request::from_parts(parts, body);
         if !is_local {
             request.extensions_mut().insert(TasksOnly);
@@ -251,7 +252,8 @@ impl ContainerRouter {
         match target.other {
             Some(other) => self.forward(other, described, request).await,
             None => {
-                let (containers, stop) = (&self.containers, self.stop.clone());
+                let containers = &self.containers;
+                let stop = self.stop.clone();
                 Ok(containers.respond(request, &described, stop).await)
             }
         }

@@ -35,9 +35,10 @@ impl Session {
         let (start, end) = request.events()?;
         let id = u128::from_be_bytes(OsRandom.bytes());
         let id = format!("{id:032x}");
-        let (object, name) = container.as_ref().map_or((String::new(), String::new()), |it| {
-            (it.id.clone(), it.attribute("name").to_owned())
-        });
+        let (object, name) =
+            container.as_ref().map_or((String::new(), String::new()), |container| {
+                (container.id.clone(), container.attribute("name").to_owned())
+            });
         let audit = Event::local(Timestamp::now(), EventKind::Audit, start, object)
             .with("type", EventKind::Container)
             .with("name", name)
@@ -71,8 +72,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        let code = self.exit_code.get().map(|code| code.to_string());
-        let code = code.unwrap_or_default();
+        let code = self.exit_code.get().map(|code| code.to_string()).unwrap_or_default();
         let detach = self.detach.take().filter(|_| self.exit_code.is_detached());
         for end in self.ends.drain(..).chain(detach) {
             let time = Timestamp::now();
@@ -94,8 +94,7 @@ fn action(event: Event, action: &str) -> Event {
 fn docker_actions(method: &str, command: &str) -> (Vec<String>, Option<&'static str>) {
     let (starts, end) = match method {
         "Exec" => {
-            let starts = ["exec_create", "exec_start"];
-            let starts = starts.map(|start| format!("{start}: {command}"));
+            let starts = ["exec_create", "exec_start"].map(|start| format!("{start}: {command}"));
             return (starts.to_vec(), Some("exec_die"));
         }
         "Attach" => ("attach", None),
@@ -131,8 +130,10 @@ mod tests {
             ExitCode::default(),
         ));
         let events = events.take().unwrap().events;
-        let shown: Vec<_> =
-            events.iter().map(|it| (it.kind.name(), &*it.action, it.attribute("user"))).collect();
+        let shown: Vec<_> = events
+            .iter()
+            .map(|event| (event.kind.name(), &*event.action, event.attribute("user")))
+            .collect();
         assert_eq!(
             shown,
             [

@@ -21,8 +21,8 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn policy(environment: &Environment, tls: Tls, registry: Registry) -> Policy {
-    let policy = Policy::new(api_docker::rules(), tls, registry);
-    let policy = policy.expect("a test holds that no call exists twice");
+    let policy = Policy::new(api_docker::rules(), tls, registry)
+        .expect("a test holds that no call exists twice");
     policy.with_observer(environment.events.audit.observer())
 }
 
@@ -47,7 +47,8 @@ impl Listener {
         parts: Arc<Parts>,
         stop: CancellationToken,
     ) {
-        let (tasks, environment) = (&environment.tasks, environment.clone());
+        let tasks = &environment.tasks;
+        let environment = environment.clone();
         let serving = async move {
             loop {
                 let manager = self.wait_for_manager(&environment).await;
@@ -64,7 +65,7 @@ impl Listener {
         let mut current = environment.manager_access.subscribe();
         loop {
             let manager = current.borrow_and_update().clone();
-            if let Some(manager) = manager.filter(|it| !it.stopping.is_cancelled()) {
+            if let Some(manager) = manager.filter(|manager| !manager.stopping.is_cancelled()) {
                 return manager;
             }
             tokio::select! {
@@ -86,10 +87,12 @@ impl Listener {
     ) -> std::io::Result<()> {
         let socket = rustix::io::fcntl_dupfd_cloexec(&self.socket, 0)?;
         let socket = TcpListener::from_std(socket.into())?;
-        let (api, names) = (manager.api, self.names.clone());
+        let api = manager.api;
+        let names = self.names.clone();
         let issue = move |local: IpAddr| {
-            let issued = api.issue_server(&[&names[..], &[local.to_string()]].concat());
-            let issued = issued.inspect_err(|error| tracing::debug!(%error, "no certificate"));
+            let issued = api
+                .issue_server(&[&names[..], &[local.to_string()]].concat())
+                .inspect_err(|error| tracing::debug!(%error, "no certificate"));
             issued.ok()
         };
         let tls = NamedTls { node: manager.tls.clone(), issue: Arc::new(issue) };

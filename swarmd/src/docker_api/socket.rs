@@ -102,7 +102,8 @@ mod tests {
             assert!(claim(name).is_none(), "{name}");
         }
 
-        let (mode, kind) = (rustix::fs::Mode::RUSR, rustix::fs::FileType::Socket);
+        let mode = rustix::fs::Mode::RUSR;
+        let kind = rustix::fs::FileType::Socket;
         rustix::fs::mknodat(rustix::fs::CWD, path("stale"), kind, mode, 0).unwrap();
         for name in ["stale", "new/socket"] {
             drop(claim(name).unwrap());

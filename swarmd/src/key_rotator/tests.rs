@@ -148,7 +148,8 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
 
     let crashes: Arc<Mutex<Vec<(&str, PathBuf)>>> = Arc::default();
     let progress: ProgressHook = {
-        let (crashes, dir) = (crashes.clone(), dir.clone());
+        let crashes = crashes.clone();
+        let dir = dir.clone();
         Arc::new(move |step| {
             let mut crashes = crashes.lock().unwrap();
             let to = dir.with_file_name(format!("crash{}", crashes.len()));
@@ -163,7 +164,8 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
         progress,
     };
     let keys = [UnlockKey::generate().unwrap(), UnlockKey::generate().unwrap()];
-    let (first, second) = (keys[0].reveal().to_string(), keys[1].reveal().to_string());
+    let first = keys[0].reveal().to_string();
+    let second = keys[1].reveal().to_string();
     let settings = [(first, 1, 1), (second, 2, 2), (String::new(), 3, 3)];
     let mut last = ClusterLock::default();
     for (unlock_key, key_version, data_key_epoch) in settings {

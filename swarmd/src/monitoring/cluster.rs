@@ -23,10 +23,10 @@ pub(super) static GROUP: Group = Group {
 const SERVICE: &[&str] = &["service"];
 
 const FAMILIES: &[Family] = &[
-    gauge("swarm_cluster_nodes", "Number of nodes", &["state"], |it, out| {
+    gauge("swarm_cluster_nodes", "Number of nodes", &["state"], |scrape, out| {
         let states =
             [NodeState::Ready, NodeState::Down, NodeState::Disconnected, NodeState::Unknown];
-        let Some(state) = state(it) else { return };
+        let Some(state) = state(scrape) else { return };
         for node_state in states {
             let nodes = state.nodes().filter(|node| node.status.state == node_state);
             out.add([&node_state.to_string()], nodes.count());
@@ -36,8 +36,8 @@ const FAMILIES: &[Family] = &[
         "swarm_cluster_node_ready",
         "1 if the node is ready",
         &["node_id", "hostname"],
-        |it, out| {
-            for node in state(it).into_iter().flat_map(State::nodes) {
+        |scrape, out| {
+            for node in state(scrape).into_iter().flat_map(State::nodes) {
                 let labels = [node.id.as_str(), &node.hostname()];
                 out.add(labels, node.status.state == NodeState::Ready);
             }
@@ -47,8 +47,8 @@ const FAMILIES: &[Family] = &[
         "swarm_cluster_tasks",
         "Number of tasks, including those that have ended",
         &["state"],
-        |it, out| {
-            let Some(state) = state(it) else { return };
+        |scrape, out| {
+            let Some(state) = state(scrape) else { return };
             let mut counts = BTreeMap::<TaskState, usize>::new();
             state.tasks().for_each(|task| *counts.entry(task.status.state).or_default() += 1);
             for task_state in TaskState::ALL {
@@ -57,28 +57,29 @@ const FAMILIES: &[Family] = &[
             }
         },
     ),
-    gauge("swarm_service_desired_tasks", "Desired number of tasks", SERVICE, |it, out| {
-        services(it, out, |view| view.desired_tasks);
+    gauge("swarm_service_desired_tasks", "Desired number of tasks", SERVICE, |scrape, out| {
+        services(scrape, out, |view| view.desired_tasks);
     }),
-    gauge("swarm_service_running_tasks", "Number of running tasks", SERVICE, |it, out| {
-        services(it, out, |view| view.running_tasks);
+    gauge("swarm_service_running_tasks", "Number of running tasks", SERVICE, |scrape, out| {
+        services(scrape, out, |view| view.running_tasks);
     }),
     gauge(
         "swarm_service_update_paused",
         "1 if the last update or rollback was paused after failures",
         SERVICE,
-        |it, out| {
-            services(it, out, |view| {
+        |scrape, out| {
+            services(scrape, out, |view| {
                 let update = view.service.update_status.as_ref();
                 let state = update.map(|update| update.state);
-                let is_paused =
-                    |it| matches!(it, UpdateState::Paused | UpdateState::RollbackPaused);
+                let is_paused = |update_state| {
+                    matches!(update_state, UpdateState::Paused | UpdateState::RollbackPaused)
+                };
                 u64::from(state.is_some_and(is_paused))
             });
         },
     ),
-    gauge("swarm_service_trial_step", "Present step of a trial, from 1", SERVICE, |it, out| {
-        for (service, trial) in trials(it) {
+    gauge("swarm_service_trial_step", "Present step of a trial, from 1", SERVICE, |scrape, out| {
+        for (service, trial) in trials(scrape) {
             out.add([&service.spec.name], u64::from(trial.passed_steps) + 1);
         }
     }),
@@ -86,8 +87,8 @@ const FAMILIES: &[Family] = &[
         "swarm_service_trial_share_ratio",
         "Share of new connections for the candidates of a trial",
         SERVICE,
-        |it, out| {
-            for (service, trial) in trials(it) {
+        |scrape, out| {
+            for (service, trial) in trials(scrape) {
                 out.add([&service.spec.name], f64::from(trial.share) / 100.0);
             }
         },
@@ -96,9 +97,9 @@ const FAMILIES: &[Family] = &[
         "swarm_service_trial_tasks",
         "Running tasks on each side of a trial",
         &["service", "side"],
-        |it, out| {
-            let Some(state) = state(it) else { return };
-            for (service, _) in trials(it) {
+        |scrape, out| {
+            let Some(state) = state(scrape) else { return };
+            for (service, _) in trials(scrape) {
                 for side in [Side::Stable, Side::Candidate] {
                     let tasks = state
                         .tasks_of_service(service.id)
@@ -115,8 +116,8 @@ const FAMILIES: &[Family] = &[
         "swarm_service_ended_tasks",
         "Tasks that ended without a request. Each one is restarted unless the restart policy forbids it",
         &["service", "state"],
-        |it, out| {
-            let Some(leader) = it.leader() else { return };
+        |scrape, out| {
+            let Some(leader) = scrape.leader() else { return };
             for ((service, task_state), count) in &leader.ended_tasks {
                 if let Some(service) = leader.state.service(*service) {
                     out.add([&service.spec.name, task_state.as_str()], *count);
@@ -128,8 +129,8 @@ const FAMILIES: &[Family] = &[
         "swarm_network_free_addresses",
         "Free addresses in the smallest subnet of an overlay network",
         &["network"],
-        |it, out| {
-            let Some(state) = state(it) else { return };
+        |scrape, out| {
+            let Some(state) = state(scrape) else { return };
             for network in state.networks() {
                 let subnets = network.subnets.iter();
                 let free = subnets.map(|subnet| state.allocations().free(network, subnet));
@@ -139,8 +140,8 @@ const FAMILIES: &[Family] = &[
             }
         },
     ),
-    gauge("swarm_published_ports", "Ports that services publish", &["protocol"], |it, out| {
-        let Some(state) = state(it) else { return };
+    gauge("swarm_published_ports", "Ports that services publish", &["protocol"], |scrape, out| {
+        let Some(state) = state(scrape) else { return };
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
             let ports = state.services().flat_map(|service| &service.endpoint.ports);
             let count = ports.filter(|port| port.protocol == protocol).count();
@@ -149,17 +150,17 @@ const FAMILIES: &[Family] = &[
     }),
 ];
 
-fn state(it: &Scrape) -> Option<&State> {
-    it.leader().map(|leader| &*leader.state)
+fn state(scrape: &Scrape) -> Option<&State> {
+    scrape.leader().map(|leader| &*leader.state)
 }
 
-fn trials(it: &Scrape) -> impl Iterator<Item = (&Service, Trial)> {
-    let services = state(it).into_iter().flat_map(State::services);
+fn trials(scrape: &Scrape) -> impl Iterator<Item = (&Service, Trial)> {
+    let services = state(scrape).into_iter().flat_map(State::services);
     services.filter_map(|service| Some((&**service, service.open_trial()?)))
 }
 
-fn services(it: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ServiceView) -> u64) {
-    let Some(state) = state(it) else { return };
+fn services(scrape: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ServiceView) -> u64) {
+    let Some(state) = state(scrape) else { return };
     for service in state.services() {
         let view = ServiceView::new(state, service);
         out.add([&service.spec.name], value(&view));

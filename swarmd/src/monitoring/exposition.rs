@@ -30,12 +30,12 @@ impl Exposition {
 
     /// The response to a request with these headers.
     pub(super) fn page(self, headers: &HeaderMap) -> Page {
-        let accepted = headers.get_all(ACCEPT).iter();
-        let mut accepted = accepted.filter_map(|value| value.to_str().ok());
+        let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
         let (media_type, body) =
-            match accepted.any(|it| it.contains("application/openmetrics-text")) {
-                true => (OPEN_METRICS, self.open_metrics),
-                false => (TEXT, self.text),
+            if accepted.any(|value| value.contains("application/openmetrics-text")) {
+                (OPEN_METRICS, self.open_metrics)
+            } else {
+                (TEXT, self.text)
             };
         Page::text(StatusCode::OK, body).with_media_type(media_type)
     }
@@ -44,12 +44,12 @@ impl Exposition {
 /// Converts OpenMetrics to the text format, whose comments contain the full names of counters.
 fn to_text(open_metrics: &str) -> String {
     let families = GROUPS.iter().flat_map(|group| group.families);
-    let counters = families.filter(|family| family.kind == Kind::Counter);
-    let counters: BTreeSet<&str> = counters.map(|family| family.name).collect();
+    let counters: BTreeSet<&str> =
+        families.filter(|family| family.kind == Kind::Counter).map(|family| family.name).collect();
     let mut text = String::with_capacity(open_metrics.len());
     for line in open_metrics.lines().filter(|line| *line != "# EOF") {
         // `# HELP NAME …` or `# TYPE NAME …`
-        let name = line.strip_prefix("# ").and_then(|it| it.split(' ').nth(1));
+        let name = line.strip_prefix("# ").and_then(|rest| rest.split(' ').nth(1));
         text += &match name.filter(|name| counters.contains(name)) {
             Some(name) => Cow::from(line.replacen(name, &format!("{name}_total"), 1)),
             None => Cow::from(line),

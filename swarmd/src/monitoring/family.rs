@@ -136,9 +136,10 @@ impl Samples<'_> {
         }
         let names = self.family.labels.iter().copied();
         let labels: Vec<(&str, String)> = names.zip(labels.iter().copied().map(label)).collect();
-        self.result = match labels.is_empty() {
-            true => encode(&mut self.encoder),
-            false => self.encoder.encode_family(&labels).and_then(|mut it| encode(&mut it)),
+        self.result = if labels.is_empty() {
+            encode(&mut self.encoder)
+        } else {
+            self.encoder.encode_family(&labels).and_then(|mut encoder| encode(&mut encoder))
         };
     }
 }
@@ -200,8 +201,10 @@ pub fn reference() -> String {
         text += &format!("\n## {title}\n\n{about}\n\n| metric, labels | value |\n|---|---|\n");
         for family in group.families {
             let labels = family.labels.iter().map(ToString::to_string);
-            let names = std::iter::once(family.full_name()).chain(labels);
-            let names: Vec<String> = names.map(|it| format!("`{it}`")).collect();
+            let names: Vec<String> = std::iter::once(family.full_name())
+                .chain(labels)
+                .map(|name| format!("`{name}`"))
+                .collect();
             text += &format!("| {} | {} |\n", names.join(", "), family.help);
         }
     }

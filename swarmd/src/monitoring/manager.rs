@@ -14,23 +14,23 @@ pub(super) static GROUP: Group = Group {
 const LOOP: &[&str] = &["loop"];
 
 const FAMILIES: &[Family] = &[
-    gauge("swarm_raft_has_leader", "1 if the Raft group has a leader", &[], |it, out| {
-        manager(it, out, |manager| manager.raft.leader.is_some());
+    gauge("swarm_raft_has_leader", "1 if the Raft group has a leader", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.raft.leader.is_some());
     }),
-    gauge("swarm_raft_is_leader", "1 if this manager is the leader", &[], |it, out| {
-        manager(it, out, |manager| manager.raft.is_leader);
+    gauge("swarm_raft_is_leader", "1 if this manager is the leader", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.raft.is_leader);
     }),
-    gauge("swarm_raft_term", "Number of the current term", &[], |it, out| {
-        manager(it, out, |manager| manager.raft.term);
+    gauge("swarm_raft_term", "Number of the current term", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.raft.term);
     }),
-    gauge("swarm_raft_log_index", "Index of the last entry in the log", &[], |it, out| {
-        manager(it, out, |manager| manager.log.last_log);
+    gauge("swarm_raft_log_index", "Index of the last entry in the log", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.log.last_log);
     }),
-    gauge("swarm_raft_applied_index", "Index of the last applied entry", &[], |it, out| {
-        manager(it, out, |manager| manager.log.last_applied);
+    gauge("swarm_raft_applied_index", "Index of the last applied entry", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.log.last_applied);
     }),
-    gauge("swarm_raft_members", "Members of the Raft group", &["role"], |it, out| {
-        if let Some(manager) = &it.manager {
+    gauge("swarm_raft_members", "Members of the Raft group", &["role"], |scrape, out| {
+        if let Some(manager) = &scrape.manager {
             for (role, is_voter) in [("voter", true), ("learner", false)] {
                 let members = manager.raft.members.iter();
                 out.add([role], members.filter(|member| member.voter == is_voter).count());
@@ -41,8 +41,8 @@ const FAMILIES: &[Family] = &[
         "swarm_raft_unreachable_members",
         "Members that do not respond to the leader; only on the leader",
         &[],
-        |it, out| {
-            if let Some(leader) = it.leader() {
+        |scrape, out| {
+            if let Some(leader) = scrape.leader() {
                 let members = leader.raft.members.iter();
                 out.set(members.filter(|member| !member.reachable).count());
             }
@@ -52,19 +52,19 @@ const FAMILIES: &[Family] = &[
         "swarm_raft_commits",
         "Entries that this manager has committed as leader",
         &[],
-        |it, out| manager(it, out, |manager| manager.log.commits),
+        |scrape, out| manager(scrape, out, |manager| manager.log.commits),
     ),
     counter(
         "swarm_raft_commit_seconds",
         "Total time until these entries were committed",
         &[],
-        |it, out| manager(it, out, |manager| manager.log.commit_time),
+        |scrape, out| manager(scrape, out, |manager| manager.log.commit_time),
     ),
-    gauge("swarm_store_version", "Index of the last change of the store", &[], |it, out| {
-        manager(it, out, |manager| manager.state.version().index);
+    gauge("swarm_store_version", "Index of the last change of the store", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.state.version().index);
     }),
-    gauge("swarm_store_objects", "Number of stored objects", &["kind"], |it, out| {
-        if let Some(ManagerStatus { state, .. }) = &it.manager {
+    gauge("swarm_store_objects", "Number of stored objects", &["kind"], |scrape, out| {
+        if let Some(ManagerStatus { state, .. }) = &scrape.manager {
             out.add(["node"], state.nodes().count());
             out.add(["service"], state.services().count());
             out.add(["task"], state.tasks_count());
@@ -73,43 +73,45 @@ const FAMILIES: &[Family] = &[
             out.add(["config"], state.configs().count());
         }
     }),
-    gauge("swarm_loop_last_run_timestamp_seconds", "Time of the last run", LOOP, |it, out| {
-        for (name, last_run) in loops(it).filter_map(|it| Some((it.name, it.last_run?))) {
+    gauge("swarm_loop_last_run_timestamp_seconds", "Time of the last run", LOOP, |scrape, out| {
+        for (name, last_run) in
+            loops(scrape).filter_map(|status| Some((status.name, status.last_run?)))
+        {
             out.add([name], last_run);
         }
     }),
-    gauge("swarm_loop_lag", "Number of log entries not processed yet", LOOP, |it, out| {
-        if let Some(leader) = it.leader() {
-            leader.loops.iter().for_each(|it| out.add([it.name], it.lag));
+    gauge("swarm_loop_lag", "Number of log entries not processed yet", LOOP, |scrape, out| {
+        if let Some(leader) = scrape.leader() {
+            leader.loops.iter().for_each(|status| out.add([status.name], status.lag));
         }
     }),
     gauge(
         "swarm_loop_queue_length",
         "Number of decisions that are not committed yet, or of messages not delivered yet",
         LOOP,
-        |it, out| {
-            if let Some(leader) = it.leader() {
-                leader.loops.iter().for_each(|it| out.add([it.name], it.queue_length));
+        |scrape, out| {
+            if let Some(leader) = scrape.leader() {
+                leader.loops.iter().for_each(|status| out.add([status.name], status.queue_length));
             }
         },
     ),
-    counter("swarm_loop_errors", "Errors, including restarts", LOOP, |it, out| {
-        loops(it).for_each(|it| out.add([it.name], it.errors));
+    counter("swarm_loop_errors", "Errors, including restarts", LOOP, |scrape, out| {
+        loops(scrape).for_each(|status| out.add([status.name], status.errors));
     }),
-    counter("swarm_loop_restarts", "Restarts after a panic", LOOP, |it, out| {
-        loops(it).for_each(|it| out.add([it.name], it.failures));
+    counter("swarm_loop_restarts", "Restarts after a panic", LOOP, |scrape, out| {
+        loops(scrape).for_each(|status| out.add([status.name], status.failures));
     }),
-    gauge("swarm_dispatcher_sessions", "Nodes connected to this manager", &[], |it, out| {
-        manager(it, out, |manager| manager.sessions);
+    gauge("swarm_dispatcher_sessions", "Nodes connected to this manager", &[], |scrape, out| {
+        manager(scrape, out, |manager| manager.sessions);
     }),
 ];
 
-fn manager<V: Value>(it: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ManagerStatus) -> V) {
-    if let Some(manager) = &it.manager {
+fn manager<V: Value>(scrape: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ManagerStatus) -> V) {
+    if let Some(manager) = &scrape.manager {
         out.set(value(manager));
     }
 }
 
-fn loops(it: &Scrape) -> impl Iterator<Item = &LoopStatus> {
-    it.manager.iter().flat_map(|manager| &manager.loops)
+fn loops(scrape: &Scrape) -> impl Iterator<Item = &LoopStatus> {
+    scrape.manager.iter().flat_map(|manager| &manager.loops)
 }

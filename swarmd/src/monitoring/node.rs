@@ -21,22 +21,27 @@ const FAMILIES: &[Family] = &[
     gauge("swarm_build_info", "1, with the version of the daemon", &["version"], |_, out| {
         out.add([this_process::version()], true);
     }),
-    gauge("swarm_node_ready", "1 if `/readyz` reports no problem", &[], |it, out| {
-        out.set(it.is_ready);
+    gauge("swarm_node_ready", "1 if `/readyz` reports no problem", &[], |scrape, out| {
+        out.set(scrape.is_ready);
     }),
-    gauge("swarm_node_connected", "1 while the node is connected to the leader", &[], |it, out| {
-        out.set(it.is_connected);
-    }),
-    gauge("swarm_node_manager", "1 if this node is a manager", &[], |it, out| {
-        let role = it.node.member.as_ref().map(|member| member.role);
+    gauge(
+        "swarm_node_connected",
+        "1 while the node is connected to the leader",
+        &[],
+        |scrape, out| {
+            out.set(scrape.is_connected);
+        },
+    ),
+    gauge("swarm_node_manager", "1 if this node is a manager", &[], |scrape, out| {
+        let role = scrape.node.member.as_ref().map(|member| member.role);
         out.set(role == Some(NodeRole::Manager));
     }),
     gauge(
         "swarm_certificate_expiry_timestamp_seconds",
         "Time at which the certificate of the node expires",
         &[],
-        |it, out| {
-            if let Some(member) = &it.node.member {
+        |scrape, out| {
+            if let Some(member) = &scrape.node.member {
                 out.set(member.certificate_expiry);
             }
         },
@@ -45,8 +50,8 @@ const FAMILIES: &[Family] = &[
         "swarm_certificate_renewal_timestamp_seconds",
         "Latest time at which the certificate should have been renewed",
         &[],
-        |it, out| {
-            if let Some(member) = &it.node.member {
+        |scrape, out| {
+            if let Some(member) = &scrape.node.member {
                 out.set(member.certificate_renewal);
             }
         },
@@ -55,14 +60,14 @@ const FAMILIES: &[Family] = &[
         "swarm_disk_size_bytes",
         "Size of the file system with the state directory",
         &[],
-        |it, out| {
-            if let Some(disk) = &it.disk {
+        |scrape, out| {
+            if let Some(disk) = &scrape.disk {
                 out.set(disk.f_blocks * disk.f_frsize);
             }
         },
     ),
-    gauge("swarm_disk_free_bytes", "Free space of this file system", &[], |it, out| {
-        if let Some(disk) = &it.disk {
+    gauge("swarm_disk_free_bytes", "Free space of this file system", &[], |scrape, out| {
+        if let Some(disk) = &scrape.disk {
             out.set(disk.f_bavail * disk.f_frsize);
         }
     }),
@@ -70,96 +75,106 @@ const FAMILIES: &[Family] = &[
         "swarm_disk_files",
         "Maximum number of files on this file system, if it has one",
         &[],
-        |it, out| {
-            if let Some(disk) = it.disk.as_ref().filter(|disk| disk.f_files > 0) {
+        |scrape, out| {
+            if let Some(disk) = scrape.disk.as_ref().filter(|disk| disk.f_files > 0) {
                 out.set(disk.f_files);
             }
         },
     ),
-    gauge("swarm_disk_free_files", "Number of files that can still be created", &[], |it, out| {
-        if let Some(disk) = it.disk.as_ref().filter(|disk| disk.f_files > 0) {
-            out.set(disk.f_ffree);
-        }
-    }),
+    gauge(
+        "swarm_disk_free_files",
+        "Number of files that can still be created",
+        &[],
+        |scrape, out| {
+            if let Some(disk) = scrape.disk.as_ref().filter(|disk| disk.f_files > 0) {
+                out.set(disk.f_ffree);
+            }
+        },
+    ),
     gauge(
         "swarm_disk_full",
         "1 if the disk is nearly full, so that the node accepts no new tasks",
         &[],
-        |it, out| out.set(it.is_disk_full),
+        |scrape, out| out.set(scrape.is_disk_full),
     ),
-    gauge("swarm_containers", "Number of containers", SLOT, |it, out| {
-        containers(it, out, |container| container.containers);
+    gauge("swarm_containers", "Number of containers", SLOT, |scrape, out| {
+        containers(scrape, out, |container| container.containers);
     }),
-    counter("swarm_container_cpu_seconds", "CPU time", SLOT, |it, out| {
-        containers(it, out, |container| container.cpu);
+    counter("swarm_container_cpu_seconds", "CPU time", SLOT, |scrape, out| {
+        containers(scrape, out, |container| container.cpu);
     }),
     gauge(
         "swarm_container_memory_bytes",
         "Memory, without cached files that the kernel can drop",
         SLOT,
-        |it, out| containers(it, out, |container| container.memory_bytes),
+        |scrape, out| containers(scrape, out, |container| container.memory_bytes),
     ),
-    gauge("swarm_container_processes", "Number of processes and threads", SLOT, |it, out| {
-        containers(it, out, |container| container.processes);
+    gauge("swarm_container_processes", "Number of processes and threads", SLOT, |scrape, out| {
+        containers(scrape, out, |container| container.processes);
     }),
-    counter("swarm_container_read_bytes", "Bytes read from disks", SLOT, |it, out| {
-        containers(it, out, |container| container.read_bytes);
+    counter("swarm_container_read_bytes", "Bytes read from disks", SLOT, |scrape, out| {
+        containers(scrape, out, |container| container.read_bytes);
     }),
-    counter("swarm_container_written_bytes", "Bytes written to disks", SLOT, |it, out| {
-        containers(it, out, |container| container.written_bytes);
+    counter("swarm_container_written_bytes", "Bytes written to disks", SLOT, |scrape, out| {
+        containers(scrape, out, |container| container.written_bytes);
     }),
-    gauge("swarm_node_networks", "Number of networks on this node", &[], |it, out| {
-        out.set(it.networks.networks);
+    gauge("swarm_node_networks", "Number of networks on this node", &[], |scrape, out| {
+        out.set(scrape.networks.networks);
     }),
     counter(
         "swarm_network_checks",
         "Comparisons of the kernel's networks with the desired state",
         &[],
-        |it, out| out.set(it.networks.passes),
+        |scrape, out| out.set(scrape.networks.passes),
     ),
     counter(
         "swarm_network_repairs",
         "Unexpected differences that were repaired",
         &["kind"],
-        |it, out| {
-            for (kind, count) in &it.networks.repairs {
+        |scrape, out| {
+            for (kind, count) in &scrape.networks.repairs {
                 out.add([kind], *count);
             }
         },
     ),
-    counter("swarm_network_failed_changes", "Changes that the kernel rejected", &[], |it, out| {
-        out.set(it.networks.failed_changes);
-    }),
-    counter("process_cpu_seconds", "CPU time of the daemon", &[], |it, out| {
-        if let Some(process) = &it.process {
+    counter(
+        "swarm_network_failed_changes",
+        "Changes that the kernel rejected",
+        &[],
+        |scrape, out| {
+            out.set(scrape.networks.failed_changes);
+        },
+    ),
+    counter("process_cpu_seconds", "CPU time of the daemon", &[], |scrape, out| {
+        if let Some(process) = &scrape.process {
             out.set(process.cpu_secs);
         }
     }),
-    gauge("process_resident_memory_bytes", "Memory of the daemon", &[], |it, out| {
-        if let Some(process) = &it.process {
+    gauge("process_resident_memory_bytes", "Memory of the daemon", &[], |scrape, out| {
+        if let Some(process) = &scrape.process {
             out.set(process.memory_bytes);
         }
     }),
-    gauge("process_threads", "Threads of the daemon", &[], |it, out| {
-        if let Some(process) = &it.process {
+    gauge("process_threads", "Threads of the daemon", &[], |scrape, out| {
+        if let Some(process) = &scrape.process {
             out.set(process.threads);
         }
     }),
-    gauge("swarm_time_seconds", "Clock of the node, in seconds since 1970", &[], |it, out| {
-        out.set(it.now);
+    gauge("swarm_time_seconds", "Clock of the node, in seconds since 1970", &[], |scrape, out| {
+        out.set(scrape.now);
     }),
-    gauge("process_open_fds", "Open file descriptors of the daemon", &[], |it, out| {
-        if let Some(process) = &it.process {
+    gauge("process_open_fds", "Open file descriptors of the daemon", &[], |scrape, out| {
+        if let Some(process) = &scrape.process {
             out.set(process.open_files);
         }
     }),
-    gauge("process_max_fds", "Maximum number of open file descriptors", &[], |it, out| {
-        if let Some(max) = it.process.as_ref().and_then(|process| process.open_files_max) {
+    gauge("process_max_fds", "Maximum number of open file descriptors", &[], |scrape, out| {
+        if let Some(max) = scrape.process.as_ref().and_then(|process| process.open_files_max) {
             out.set(max);
         }
     }),
-    gauge("process_start_time_seconds", "Start time of the daemon", &[], |it, out| {
-        if let Some(process) = &it.process {
+    gauge("process_start_time_seconds", "Start time of the daemon", &[], |scrape, out| {
+        if let Some(process) = &scrape.process {
             out.set(process.started_at_secs);
         }
     }),
@@ -167,16 +182,16 @@ const FAMILIES: &[Family] = &[
         "swarm_dropped_series",
         "Number of time series above the limit, which are missing here",
         &[],
-        |it, out| out.set(it.dropped.load(Ordering::Relaxed)),
+        |scrape, out| out.set(scrape.dropped.load(Ordering::Relaxed)),
     ),
 ];
 
 fn containers<V: Value>(
-    it: &Scrape,
+    scrape: &Scrape,
     out: &mut Samples<'_>,
     value: impl Fn(&ContainerStatistics) -> V,
 ) {
-    for container in &it.containers {
+    for container in &scrape.containers {
         out.add([&container.service, &container.slot.to_string()], value(container));
     }
 }

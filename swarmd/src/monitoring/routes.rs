@@ -14,18 +14,18 @@ pub(super) static GROUP: Group = Group {
 };
 
 const FAMILIES: &[Family] = &[
-    gauge("swarm_proxy_up", "1 if the proxy serves its ports", &[], |it, out| {
-        it.proxy.iter().for_each(|proxy| out.set(proxy.is_up));
+    gauge("swarm_proxy_up", "1 if the proxy serves its ports", &[], |scrape, out| {
+        scrape.proxy.iter().for_each(|proxy| out.set(proxy.is_up));
     }),
-    gauge("swarm_proxy_connections", "Open connections of clients", &[], |it, out| {
-        it.proxy.iter().for_each(|proxy| out.set(proxy.connections));
+    gauge("swarm_proxy_connections", "Open connections of clients", &[], |scrape, out| {
+        scrape.proxy.iter().for_each(|proxy| out.set(proxy.connections));
     }),
     counter(
         "swarm_route_requests",
         "Requests by status class, such as `5xx`",
         &["route", "side", "status"],
-        |it, out| {
-            for (route, side) in routes(it) {
+        |scrape, out| {
+            for (route, side) in routes(scrape) {
                 for (class, count) in (1..).zip(route.responses) {
                     out.add([&route.route, side, &format!("{class}xx")], count);
                 }
@@ -37,8 +37,8 @@ const FAMILIES: &[Family] = &[
         help: "Histogram of the time until responses begin",
         kind: Kind::Histogram,
         labels: &["route", "side"],
-        read: |it, out| {
-            for (route, side) in routes(it) {
+        read: |scrape, out| {
+            for (route, side) in routes(scrape) {
                 out.add_histogram(&[&route.route, side], route.seconds, &route.durations);
             }
         },
@@ -47,26 +47,26 @@ const FAMILIES: &[Family] = &[
         "swarm_route_certificate_expiry_timestamp_seconds",
         "Expiry of the certificate; 0 without one",
         &["host"],
-        |it, out| certificates(it, out, |route| route.not_after),
+        |scrape, out| certificates(scrape, out, |route| route.not_after),
     ),
     gauge(
         "swarm_route_certificate_renewal_timestamp_seconds",
         "Start of the last sixth of its lifetime",
         &["host"],
-        |it, out| certificates(it, out, RouteStatus::late_at),
+        |scrape, out| certificates(scrape, out, RouteStatus::late_at),
     ),
 ];
 
-fn routes(it: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
-    let routes = it.proxy.iter().flat_map(|proxy| &proxy.routes);
+fn routes(scrape: &Scrape) -> impl Iterator<Item = (&RouteStatistics, &str)> {
+    let routes = scrape.proxy.iter().flat_map(|proxy| &proxy.routes);
     routes.map(|route| (route, if route.is_candidate { "candidate" } else { "stable" }))
 }
 
-fn certificates(it: &Scrape, out: &mut Samples<'_>, time: fn(&RouteStatus) -> Timestamp) {
-    let Some(leader) = it.leader() else { return };
+fn certificates(scrape: &Scrape, out: &mut Samples<'_>, time: fn(&RouteStatus) -> Timestamp) {
+    let Some(leader) = scrape.leader() else { return };
     let mut routes = manager::control_api::route_list(&leader.state).routes;
     routes.dedup_by(|a, b| a.route.host == b.route.host);
-    for status in routes.iter().filter(|it| it.route.tls != Tls::Off) {
+    for status in routes.iter().filter(|route| route.route.tls != Tls::Off) {
         out.add([&status.route.host], time(status));
     }
 }

@@ -63,7 +63,7 @@ impl Scrape {
 
     /// The cluster state, if this manager is the leader: others can have an old state.
     pub(super) fn leader(&self) -> Option<&ManagerStatus> {
-        self.manager.as_ref().filter(|it| it.raft.is_leader)
+        self.manager.as_ref().filter(|manager| manager.raft.is_leader)
     }
 
     /// Writes all metrics as text. Visits all tasks of the cluster, so it must not

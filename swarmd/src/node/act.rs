@@ -194,7 +194,8 @@ impl NodeActor {
 
     /// Saves a new identity and uses it.
     async fn adopt(&mut self, identity: Identity) -> Result<(), Error> {
-        let (files, kept) = (self.environment.files.clone(), identity.clone());
+        let files = self.environment.files.clone();
+        let kept = identity.clone();
         blocking(move || Ok(files.save(&kept)?)).await?;
         let tls_info = identity.tls_info();
         self.tls.swap(identity)?;
@@ -304,10 +305,7 @@ impl NodeActor {
 
     /// Deletes the Raft log and its key.
     pub(super) async fn delete_raft_log(&mut self) {
-        let copied = match self.keeps_log {
-            true => self.copy_state().await,
-            false => Ok(()),
-        };
+        let copied = if self.keeps_log { self.copy_state().await } else { Ok(()) };
         let environment = self.environment.clone();
         let deleted = blocking(move || {
             copied?;

@@ -130,10 +130,7 @@ impl Plan {
     }
 
     fn finish(self) -> Vec<Action> {
-        match self.actions.is_empty() {
-            true => vec![Action::Wait(self.wake_at)],
-            false => self.actions,
-        }
+        if self.actions.is_empty() { vec![Action::Wait(self.wake_at)] } else { self.actions }
     }
 }
 
@@ -151,15 +148,17 @@ pub(super) fn status(facts: &Facts, now: Timestamp) -> (LocalNodeState, String) 
         ManagerState::Stopped => certificate.role == NodeRole::Worker,
         ManagerState::Ended => false,
     };
-    match facts.is_known && is_ready {
-        true => (LocalNodeState::Active, String::new()),
-        false => (LocalNodeState::Pending, String::new()),
+    if facts.is_known && is_ready {
+        (LocalNodeState::Active, String::new())
+    } else {
+        (LocalNodeState::Pending, String::new())
     }
 }
 
 /// Describes a failed renewal. `None` while the certificate is usable.
 fn certificate_error(facts: &Facts, now: Timestamp) -> Option<String> {
-    let (certificate, error) = (facts.certificate?, facts.renewal_error.as_ref()?);
+    let certificate = facts.certificate?;
+    let error = facts.renewal_error.as_ref()?;
     let reason = &error.reason;
     if certificate.is_expired(now) {
         let until = certificate.not_after;

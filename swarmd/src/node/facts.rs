@@ -127,10 +127,8 @@ impl Attempts {
     /// Records an attempt that ended at `now`.
     pub(super) fn record(&mut self, now: Timestamp) {
         let is_first = now >= self.next_at.plus(PAUSE_MAX);
-        self.pause = match is_first {
-            true => PAUSE_MIN,
-            false => (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
-        };
+        self.pause =
+            if is_first { PAUSE_MIN } else { (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
         self.next_at = now.plus(self.pause);
     }
 
@@ -145,7 +143,8 @@ impl Facts {
     /// The managers sent a notice about this node.
     pub(super) fn noticed(&mut self, role: NodeRole, renew_now: bool) {
         self.is_known = true;
-        let requested = self.certificate.is_some_and(|it| it.role != role || renew_now);
+        let requested =
+            self.certificate.is_some_and(|certificate| certificate.role != role || renew_now);
         if requested && !self.is_renewal_requested {
             // A request of the managers is no repetition.
             self.renewals = Attempts::default();
@@ -158,9 +157,10 @@ impl Facts {
         let may_recur = self.rejection.is_some()
             || self.membership == Membership::Removed
             || certificate.due <= now;
-        match may_recur {
-            true => self.renewals.record(now),
-            false => self.renewals = Attempts::default(),
+        if may_recur {
+            self.renewals.record(now)
+        } else {
+            self.renewals = Attempts::default();
         }
         self.role_changes = Attempts::default();
         let was_worker = self.certificate.is_some_and(|old| old.role == NodeRole::Worker);
@@ -206,7 +206,7 @@ impl Facts {
 
     /// Whether this node should run a manager.
     pub(super) fn should_manage(&self) -> bool {
-        let role = self.certificate.map(|it| it.role);
+        let role = self.certificate.map(|certificate| certificate.role);
         role == Some(NodeRole::Manager) && self.membership != Membership::Removed
     }
 
@@ -223,15 +223,15 @@ impl Facts {
             || self.is_key_exposed
             || self.rejection.is_some()
             || self.membership == Membership::Removed
-            || self.certificate.is_some_and(|it| now >= it.due)
+            || self.certificate.is_some_and(|certificate| now >= certificate.due)
     }
 
     /// Whether this manager must issue its own certificate, because there may be no quorum until it
     /// has one: all managers were off until their certificates expired.
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
-        let is_expired = self.certificate.is_some_and(|it| it.is_expired(now));
+        let is_expired = self.certificate.is_some_and(|certificate| certificate.is_expired(now));
         let is_leaderless = matches!(self.manager, ManagerState::Running { is_led: false, .. });
-        let may_issue = self.renewal_error.as_ref().is_some_and(|it| it.may_issue_own);
+        let may_issue = self.renewal_error.as_ref().is_some_and(|error| error.may_issue_own);
         is_expired && is_leaderless && may_issue
     }
 }

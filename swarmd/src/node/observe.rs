@@ -41,7 +41,7 @@ impl NodeActor {
                 tracing::info!(?rejection, "manager rejected this node");
             }
         }
-        let failed = self.worker.as_ref().and_then(|it| it.failed().now_or_never());
+        let failed = self.worker.as_ref().and_then(|worker| worker.failed().now_or_never());
         if let Some(reason) = failed {
             tracing::error!(reason, "the agent has failed; containers keep running");
             self.stop_agent(false).await;
@@ -62,7 +62,7 @@ impl NodeActor {
         self.facts.manager = ManagerState::Running {
             is_open,
             is_led: status.leader.is_some_and(|leader| leader != status.member_id),
-            has_peers: status.members.iter().filter(|it| it.voter).count() > 1,
+            has_peers: status.members.iter().filter(|member| member.voter).count() > 1,
         };
         match condition {
             None | Some(MemberState::Running) => return,
@@ -91,7 +91,8 @@ impl NodeActor {
                 tracing::error!(error = chain(&error), "failed to save manager addresses");
             }
         }
-        let (role, renew_now) = (notice.node.spec.role, notice.node.certificate.renew_now);
+        let role = notice.node.spec.role;
+        let renew_now = notice.node.certificate.renew_now;
         self.facts.noticed(role, renew_now);
         if self.facts.is_renewal_requested {
             tracing::info!(%role, renew_now, "managers requested a new certificate");
@@ -125,7 +126,7 @@ impl NodeActor {
         let settled = async {
             match manager.map(RunningManager::settled) {
                 Some(mut settled) if !is_known_member => {
-                    if settled.wait_for(|it| *it).await.is_err() {
+                    if settled.wait_for(|is_settled| *is_settled).await.is_err() {
                         std::future::pending::<()>().await;
                     }
                 }

@@ -48,8 +48,9 @@ impl NodeActor {
         };
         let manager = manager.member();
         let state = manager.store().state();
-        let is_older =
-            state.cluster().is_some_and(|it| it.access.recovered_at < announced.recovered_at);
+        let is_older = state
+            .cluster()
+            .is_some_and(|cluster| cluster.access.recovered_at < announced.recovered_at);
         let members = &announced.managers;
         let is_replaced = !members.is_empty() && !members.contains_key(&manager.raft().member_id());
         if is_older && is_replaced {
@@ -75,8 +76,9 @@ impl NodeActor {
     pub(super) async fn discard_damaged_log(&mut self, damage: &Error) -> Result<(), Error> {
         let unrepaired = |reason: String| Error::DamagedLog { damage: chain(damage), reason };
         // Issuing a certificate requires a quorum, to which this manager cannot contribute.
-        let issued = certificate::renew(&self.tls, &self.other_managers()).await;
-        let issued = issued.map_err(|error| unrepaired(chain(&error)))?;
+        let issued = certificate::renew(&self.tls, &self.other_managers())
+            .await
+            .map_err(|error| unrepaired(chain(&error)))?;
         if issued.identity.role() != NodeRole::Manager {
             self.adopt_issued(issued).await;
             return Err(unrepaired("this node was demoted".to_owned()));
@@ -144,7 +146,8 @@ mod tests {
         // Fills the queue of the listener, so that it does not respond to others.
         let _first = TcpStream::connect(addr).await.unwrap();
 
-        let (spec, system) = (ClusterSpec::default(), System::host());
+        let spec = ClusterSpec::default();
+        let system = System::host();
         let initial =
             InitialState::generate(spec, Availability::Active, NODE_VALIDITY_MIN, &system).unwrap();
         let tls = Tls::new(Some(initial.identity)).unwrap();

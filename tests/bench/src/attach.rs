@@ -53,9 +53,9 @@ pub(crate) fn one_container(programs: &Programs, results: &mut Results) -> Resul
         name: "net".to_owned(),
         sets: Vec::new(),
     }))?;
-    let containers = (0..CONTAINERS).map(|_| Namespace::new());
-    let containers = containers.collect::<Result<Vec<_>>>()?;
-    let (mut all, mut names) = (Vec::new(), Vec::new());
+    let containers = (0..CONTAINERS).map(|_| Namespace::new()).collect::<Result<Vec<_>>>()?;
+    let mut all = Vec::new();
+    let mut names = Vec::new();
     for (number, container) in (0..).zip(&containers) {
         let took = runtime.block_on(connect(&network, &datapath, number, container))?;
         all.push(took.0.as_secs_f64() * 1000.0);
@@ -89,7 +89,8 @@ async fn connect(
         addresses: vec![format!("10.0.1.{}/24", number + 10).parse()?],
         aliases: Vec::new(),
     };
-    let (namespace, pid) = (container.fd().try_clone_to_owned()?, container.pid());
+    let namespace = container.fd().try_clone_to_owned()?;
+    let pid = container.pid();
     let start = Instant::now();
     let request = NetworkRequest::new("web.1".to_owned(), vec![attachment], Vec::new());
     network.reserve(task, request).await?;
@@ -156,7 +157,8 @@ fn others() -> Result<Others> {
     let address = |third: u32, fourth: u32| -> Result<ipnet::IpNet> {
         Ok(format!("10.0.{third}.{fourth}/16").parse()?)
     };
-    let (mut services, mut tasks) = (BTreeMap::new(), BTreeMap::new());
+    let mut services = BTreeMap::new();
+    let mut tasks = BTreeMap::new();
     for number in 0..SERVICES {
         let service = ServiceId::from_number(u128::from(number) + 1);
         let endpoint = ServiceEndpoint {

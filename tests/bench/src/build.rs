@@ -122,7 +122,8 @@ fn build(mut command: Command, context: &Path) -> Result<f64> {
 
 /// Time for one pass of SHA-256 over a file.
 fn hash(path: &Path) -> Result<f64> {
-    let (file, mut hasher) = (File::open(path)?, Sha256::new());
+    let file = File::open(path)?;
+    let mut hasher = Sha256::new();
     rustix::fs::syncfs(&file)?;
     seconds(|| {
         io::copy(&mut BufReader::with_capacity(128 << 10, &file), &mut hasher)?;
@@ -140,7 +141,9 @@ fn copy(path: &Path, dir: &Path) -> Result<f64> {
 
 /// Times from the end of a build until its image answers on another node, which has all but one layer.
 fn runs_elsewhere(lab: &Lab) -> Result<Vec<f64>> {
-    let (manager, worker, context) = (lab.node(0), lab.node(1), lab.dir().join("web"));
+    let manager = lab.node(0);
+    let worker = lab.node(1);
+    let context = lab.dir().join("web");
     // The manager asks the registry first. The lab refuses its DNS queries with ICMP, but by default only six
     // in a row: further runs would measure the time limit for a silent registry.
     lab.outside(|| Ok(fs::write("/proc/sys/net/ipv4/icmp_ratemask", "0")?))?;

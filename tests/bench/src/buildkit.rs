@@ -15,11 +15,12 @@ pub(crate) fn compare(programs: &Programs, results: &mut Results) -> Result<()> 
     let node = lab.node(node);
     dockerd::start(node, &[])?;
     dockerd::import(node, "busybox:1", &busybox::archive(&[])?, &[])?;
-    let docker = Docker::with(node, Client::DebianCli, &[Client::DebianBuildx]);
-    let docker = docker.context("failed to download Docker's clients")?;
+    let docker = Docker::with(node, Client::DebianCli, &[Client::DebianBuildx])
+        .context("failed to download Docker's clients")?;
     measure("buildkit", lab.dir(), &|| Ok(docker.command(&["build"])), results)?;
     for result in ["unchanged", "files10000", "one_changed", "file500"] {
-        let (ours, theirs) = (format!("build.{result}"), format!("buildkit.{result}"));
+        let ours = format!("build.{result}");
+        let theirs = format!("buildkit.{result}");
         results.ratio(&theirs, &ours);
         results.pair(&ours, &theirs);
     }

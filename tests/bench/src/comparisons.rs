@@ -48,7 +48,7 @@ pub(crate) struct Comparisons(BTreeMap<String, (String, Vec<f64>)>);
 impl Comparisons {
     pub(crate) fn add(&mut self, name: String, unit: &str, value: f64) {
         let (_, all) = self.0.entry(name).or_insert_with(|| (unit.to_owned(), vec![]));
-        all.insert(all.partition_point(|it| *it < value), value);
+        all.insert(all.partition_point(|other| *other < value), value);
     }
 
     /// The median of the rounds, or for a maximum the largest.

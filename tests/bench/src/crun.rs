@@ -83,8 +83,8 @@ pub(crate) fn config(image: &Path, args: &[String], mounts: &[Value]) -> Value {
         "SYS_CHROOT",
         "KILL",
         "AUDIT_WRITE",
-    ];
-    let capabilities = capabilities.map(|name| format!("CAP_{name}"));
+    ]
+    .map(|name| format!("CAP_{name}"));
     let mount = |destination: &str, kind: &str, options: &[&str]| json!({ "destination": destination, "type": kind, "source": kind, "options": options });
     let mut all_mounts = vec![
         mount("/proc", "proc", &["nosuid", "noexec", "nodev"]),

@@ -38,7 +38,8 @@ fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()
         ))
     };
     shows(5000)?;
-    let (mut loads, mut changes) = (vec![], vec![]);
+    let mut loads = vec![];
+    let mut changes = vec![];
     for run in 1..=RUNS {
         // The change makes the dashboard read the whole swarm for the next page.
         browser.open("about:blank")?;
@@ -92,10 +93,12 @@ fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
         browser.devtools("Memory.getDOMCounters", &json!({}))?["nodes"].as_f64().context("no count")
     };
     let fewest_nodes =
-        || (0..RUNS).try_fold(f64::MAX, |fewest, _| nodes().map(|it| it.min(fewest)));
+        || (0..RUNS).try_fold(f64::MAX, |fewest, _| nodes().map(|count| count.min(fewest)));
     let last_line = || number("+log.lastChild.lastChild.data");
     longest_frame(5)?;
-    let (before, first, start) = (fewest_nodes()?, last_line()?, Instant::now());
+    let before = fewest_nodes()?;
+    let first = last_line()?;
+    let start = Instant::now();
     results.add("dashboard.flood.longest_frame", "ms", vec![longest_frame(30)?]);
     results.add(
         "dashboard.flood.lines",

@@ -81,8 +81,10 @@ fn pending(name: &str, replicas: u64) -> String {
 
 /// Both APIs create half of the services, in turns.
 fn services(node: &Node, results: &mut Results) -> Result<()> {
-    let (mut http, mut grpc) = (Connection::new(node)?, Client::new(node)?);
-    let (mut ours, mut floor) = (vec![], vec![]);
+    let mut http = Connection::new(node)?;
+    let mut grpc = Client::new(node)?;
+    let mut ours = vec![];
+    let mut floor = vec![];
     let count = SERVICES / 2 / RUNS as u32;
     for run in 0..RUNS {
         floor.push(rate(count, |n| grpc.create(spec(&format!("g{run}x{n}"), 0)))?);
@@ -108,12 +110,14 @@ fn tasks_of(service: &str) -> String {
 fn waiting(node: &Node, results: &mut Results) -> Result<()> {
     let mut clients = vec![];
     for number in 0..WAITING {
-        let (name, mut connection) = (format!("w{number}"), Connection::new(node)?);
+        let name = format!("w{number}");
+        let mut connection = Connection::new(node)?;
         connection.call("POST /services/create", &pending(&name, 1))?;
         let calls = [format!("/services/{name}"), tasks_of(&name), "/nodes".to_owned()];
         clients.push((connection, calls));
     }
-    let (start, before) = (Instant::now(), node.cpu_time()?);
+    let start = Instant::now();
+    let before = node.cpu_time()?;
     for turn in 0..POLLS * WAITING {
         let (connection, calls) = &mut clients[(turn % WAITING) as usize];
         calls.iter().try_for_each(|call| connection.get(call).map(drop))?;
@@ -136,7 +140,8 @@ fn tasks(node: &Node, results: &mut Results) -> Result<()> {
             && node.ctl(&["service", "ps", "-q", "many"])?.lines().count() as u64 == TASKS)
     })?;
     std::thread::sleep(SETTLE);
-    let (mut http, few) = (Connection::new(node)?, tasks_of("few"));
+    let mut http = Connection::new(node)?;
+    let few = tasks_of("few");
     results.add("docker.tasks_of_service", "ms", times(|| http.get(&few))?);
     Ok(())
 }

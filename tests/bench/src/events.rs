@@ -40,7 +40,8 @@ pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result
 /// The processor time for all readers, in percent of a core.
 async fn readers(node: &Node) -> Result<f64> {
     let without = change(node).await?;
-    let (received, mut readers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let received = Arc::new(AtomicU64::new(0));
+    let mut readers = JoinSet::new();
     for _ in 0..READERS {
         let mut client = EventsClient::new(channel(node.socket()).await?);
         let events = client.watch(WatchRequest::default()).await?.into_inner();
@@ -65,7 +66,8 @@ async fn read(mut events: Streaming<WatchResponse>, received: Arc<AtomicU64>) ->
 /// Creates and removes configs, and returns the processor time of the node, in percent of a core.
 async fn change(node: &Node) -> Result<f64> {
     let mut control = connect(node.socket()).await?;
-    let (start, before) = (Instant::now(), node.cpu_time()?);
+    let start = Instant::now();
+    let before = node.cpu_time()?;
     let mut pace = tokio::time::interval(Duration::from_secs(1) / CHANGES_PER_SECOND as u32);
     for _ in 0..CHANGES_PER_SECOND * TIME.as_secs() / 2 {
         pace.tick().await;

@@ -32,10 +32,13 @@ const CAT: [&str; 5] = ["exec", "-i", "web.1", busybox::PROGRAM, "cat"];
 
 pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = with_container(programs)?;
-    let (other, node) = (lab.node(1), lab.node(2));
+    let other = lab.node(1);
+    let node = lab.node(2);
     let dir = tempfile::tempdir()?;
     let mut crun = crun_container(dir.path())?;
-    let (mut local, mut routed, mut theirs) = (vec![], vec![], vec![]);
+    let mut local = vec![];
+    let mut routed = vec![];
+    let mut theirs = vec![];
     for _ in 0..ROUNDS {
         local.push(millis(|| run(node, &TRUE))?);
         routed.push(millis(|| run(other, &TRUE))?);
@@ -99,7 +102,8 @@ fn idle(node: &Node, results: &mut Results) -> Result<()> {
 /// Measures copies to a container on another node, and the additional memory of both daemons.
 pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = with_container(programs)?;
-    let (from, to) = (lab.node(1), lab.node(2));
+    let from = lab.node(1);
+    let to = lab.node(2);
     // In memory, so that disks have no influence.
     let bytes = u64::from(FILE_MB) * 1_000_000;
     let dir = tempfile::tempdir_in("/dev/shm")?;
@@ -108,9 +112,10 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut content = std::io::repeat(0x5a).take(bytes);
     std::io::copy(&mut content, &mut std::fs::File::create(&file)?)?;
     let file = file.to_str().context("a plain path")?;
-    let daemons = [from, to].map(Daemon::of);
-    let daemons = daemons.into_iter().collect::<Result<Vec<_>>>()?;
-    let (mut rates, mut limits, mut plain) = (vec![], vec![], vec![]);
+    let daemons = [from, to].map(Daemon::of).into_iter().collect::<Result<Vec<_>>>()?;
+    let mut rates = vec![];
+    let mut limits = vec![];
+    let mut plain = vec![];
     let megabytes = f64::from(FILE_MB);
     for _ in 0..COPIES {
         limits.push(megabytes / tls::transfer(from, to, bytes)?);
@@ -119,8 +124,7 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
         let copied = millis(|| run(from, &["cp", "-q", file, "web.1:/data/file"]))?;
         rates.push(1000.0 * megabytes / copied);
     }
-    let memory = daemons.iter().map(Daemon::additional_mib);
-    let memory = memory.collect::<Result<Vec<_>>>()?;
+    let memory = daemons.iter().map(Daemon::additional_mib).collect::<Result<Vec<_>>>()?;
     results.add("cp.rate", "MB/s", rates);
     results.add("cp.tls", "MB/s", limits);
     results.add("cp.tls_between_files", "MB/s", plain);
@@ -149,8 +153,10 @@ impl Daemon {
 
     fn peak_kib(&self) -> Result<u32> {
         let status = std::fs::read_to_string(self.process.join("status"))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let peak = peak.and_then(|text| text.split_ascii_whitespace().next());
+        let peak = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:"))
+            .and_then(|text| text.split_ascii_whitespace().next());
         Ok(peak.context("no peak in the status")?.parse()?)
     }
 

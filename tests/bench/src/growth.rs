@@ -22,7 +22,8 @@ pub(crate) fn many_rounds(programs: &Programs, results: &mut Results) -> Result<
     lab.form_swarm(1, 0)?;
     lab.load_image(&ImageRecipe::busybox())?;
     let node = lab.node(0);
-    let (local, mut client) = (Local::new(node)?, Client::new(node)?);
+    let local = Local::new(node)?;
+    let mut client = Client::new(node)?;
     client.create(service(0))?;
     for round in 1..=ROUNDS {
         local.create(1)?;

@@ -17,7 +17,8 @@ pub(crate) fn swarm(programs: &Programs, results: &mut Results) -> Result<()> {
 pub(crate) fn ms_per_second(lab: &Lab) -> Result<f64> {
     let used = || -> Result<Duration> { lab.nodes().iter().map(Node::cpu_time).sum() };
     std::thread::sleep(SETTLE);
-    let (before, start) = (used()?, Instant::now());
+    let before = used()?;
+    let start = Instant::now();
     std::thread::sleep(IDLE);
     let time = used()?.saturating_sub(before);
     Ok(time.div_duration_f64(start.elapsed()) * 1e3)

@@ -34,7 +34,8 @@ pub(crate) fn unpack(_: &Programs, results: &mut Results) -> Result<()> {
         let packed = PathBuf::from(format!("{}.{suffix}", plain.display()));
         let status = Command::new(program).args(["-q", "-k", "-f"]).arg(&plain).status();
         ensure!(status?.success(), "{program} failed");
-        let (mut ours, mut floor) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut floor = Vec::new();
         for run in 0..RUNS {
             let to = dir.path().join(format!("{name}-{run}"));
             std::fs::create_dir(&to)?;
@@ -81,7 +82,9 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
     let name = registry.add("large:1", &archive)?;
     let first = lab.node(0);
     let idle_kib = memory_kib(first, "VmRSS")?;
-    let (mut times, mut memory, mut cpu) = (Vec::new(), Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut memory = Vec::new();
+    let mut cpu = Vec::new();
     for run in 0..RUNS {
         if run > 0 {
             first.ctl(&["image", "rm", &name])?;
@@ -108,8 +111,8 @@ pub(crate) fn pull(programs: &Programs, results: &mut Results) -> Result<()> {
         Ok(if list.starts_with("5/5") { Ok(()) } else { Err(list) })
     })?;
     let after = cpu_times(&lab)?;
-    let nodes = before.iter().zip(&after).skip(1);
-    let nodes = nodes.map(|(before, after)| (*after - *before).as_secs_f64());
+    let nodes =
+        before.iter().zip(&after).skip(1).map(|(before, after)| (*after - *before).as_secs_f64());
     results.add("pull.cpu", "s", cpu);
     results.add("peer_pull.cpu", "s", nodes.collect());
     results.overhead("peer_pull.cpu", "pull.cpu");
@@ -128,8 +131,9 @@ pub(crate) fn memory_kib(node: &Node, field: &str) -> Result<u64> {
     // The node has its own PIDs.
     let status = std::fs::read_to_string(format!("/proc/{init}/root/proc/{daemon}/status"))?;
     let mut lines = status.lines().filter_map(|line| line.split_once(':'));
-    let memory = lines.find(|(name, _)| *name == field);
-    let memory = memory.and_then(|(_, value)| value.trim().strip_suffix(" kB"));
+    let memory = lines
+        .find(|(name, _)| *name == field)
+        .and_then(|(_, value)| value.trim().strip_suffix(" kB"));
     Ok(memory.context("a process has memory")?.parse()?)
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn agents(_: &Programs, results: &mut Results) -> Result<()> {
         let store = cluster.managers[0].manager().context("it runs")?.store();
         let are_ready = |_: &Simulation| {
             let state = store.state();
-            let ready = state.nodes().filter(|it| it.status.state == NodeState::Ready);
+            let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready);
             ready.count() == AGENTS
         };
         cluster.until("all nodes are ready", are_ready).await;
@@ -67,8 +67,10 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
         let logs = others.map(|index| lab.node(index).log_tail(usize::MAX));
         logs.concat().matches("became leader").count()
     };
-    let (before, mut client) = (elections(&lab), Client::new(lab.node(others[0]))?);
-    let (start, mut tries) = (Instant::now(), 0);
+    let before = elections(&lab);
+    let mut client = Client::new(lab.node(others[0]))?;
+    let start = Instant::now();
+    let mut tries = 0;
     lab.node_mut(leader).power_off();
     client.wait("a write", |client| {
         tries += 1;
@@ -82,7 +84,7 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
 }
 
 fn wait_until_idle(lab: &Lab) -> Result<()> {
-    let used = || lab.nodes().iter().map(|it| it.cpu_time()).sum::<Result<Duration>>();
+    let used = || lab.nodes().iter().map(|node| node.cpu_time()).sum::<Result<Duration>>();
     for _ in 0..600 {
         let before = used()?;
         std::thread::sleep(LOOK_PAUSE * 2);
@@ -112,7 +114,8 @@ pub(crate) fn reads(programs: &Programs, results: &mut Results) -> Result<()> {
         }
         anyhow::Ok(missing)
     };
-    let (runtime, start) = (tokio::runtime::Runtime::new()?, Instant::now());
+    let runtime = tokio::runtime::Runtime::new()?;
+    let start = Instant::now();
     let missing = runtime.block_on(futures::future::try_join_all((0..CLIENTS).map(client)))?;
     let rate = 10_000.0 / start.elapsed().as_secs_f64();
     results.add("reads.written_and_read_twice", "services/s", vec![rate]);

@@ -33,7 +33,9 @@ pub(crate) fn one_gigabyte(programs: &Programs, results: &mut Results) -> Result
     let data = lab.dir().join("data");
     std::fs::create_dir(&data)?;
     std::fs::write(data.join("lines"), &lines)?;
-    let (mut rates, mut floor, mut memory) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut floor = Vec::new();
+    let mut memory = Vec::new();
     for run in 0..RUNS {
         floor.push(rate(write_file(&lines, &lab.dir().join("copy"))?));
         let (time, more_kib) = log_lines(lab.node(0), &format!("writer{run}"), &data)?;
@@ -118,12 +120,15 @@ fn write_file(lines: &[u8], path: &Path) -> Result<Duration> {
 /// Time between the first and the last line.
 fn duration(log_dir: &Path) -> Result<Duration> {
     let mut reader = Reader::open(log_dir, Start::Oldest, 0)?;
-    let (mut first, mut last, mut count) = (None, 0, 0);
+    let mut first = None;
+    let mut last = 0;
+    let mut count = 0;
     while let Some(record) = reader.next()? {
         ensure!(record.stream == Stream::Stdout, "output was dropped");
         ensure!(record.text.len() + 1 == LINE_BYTES, "a line was changed");
         first.get_or_insert(record.timestamp_ns);
-        (last, count) = (record.timestamp_ns, count + 1);
+        last = record.timestamp_ns;
+        count = count + 1;
     }
     let expected = FILE_BYTES / LINE_BYTES * REPEATS;
     ensure!(count == expected, "{count} of {expected} lines were logged");

@@ -113,12 +113,15 @@ const MEASUREMENTS: &[Measurement] = &[
 const ROUNDS: &str = "--rounds=";
 
 fn main() -> Result<()> {
-    let (mut peer, mut rounds) = (false, 1);
+    let mut peer = false;
+    let mut rounds = 1;
     let mut names = Vec::new();
     for word in std::env::args().skip(1) {
         match word.as_str() {
             "--peer" => peer = true,
-            "--all" => names.extend(MEASUREMENTS.iter().map(|it| it.name.to_owned())),
+            "--all" => {
+                names.extend(MEASUREMENTS.iter().map(|measurement| measurement.name.to_owned()))
+            }
             flag if flag.starts_with(ROUNDS) => {
                 let number = flag[ROUNDS.len()..].parse::<NonZeroUsize>();
                 rounds = number.context("--rounds must be a number from 1")?.get();
@@ -139,7 +142,7 @@ fn main() -> Result<()> {
     let programs = Programs::find()?;
     let mut results = Results::default();
     let mut broken = Vec::new();
-    for measurement in MEASUREMENTS.iter().flat_map(|it| vec![it; rounds]) {
+    for measurement in MEASUREMENTS.iter().flat_map(|measurement| vec![measurement; rounds]) {
         if !names.iter().any(|name| name == measurement.name) {
             continue;
         }

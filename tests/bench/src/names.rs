@@ -45,8 +45,7 @@ fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Resul
     let shutdown = CancellationToken::new();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn_on(service.run(shutdown), runtime.handle());
-    let namespaces = (0..SANDBOXES).map(|_| Namespace::new());
-    let namespaces = namespaces.collect::<Result<Vec<_>>>()?;
+    let namespaces = (0..SANDBOXES).map(|_| Namespace::new()).collect::<Result<Vec<_>>>()?;
     runtime.block_on(async {
         handle.set_network(records()).await?;
         for (index, namespace) in namespaces.iter().enumerate() {
@@ -61,7 +60,8 @@ fn measure(programs: &Programs, socket: PathBuf, results: &mut Results) -> Resul
         }
         anyhow::Ok(())
     })?;
-    let (mut rates, mut latencies) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut latencies = Vec::new();
     for _ in 0..RUNS {
         let start = Instant::now();
         let mut times = query_all(&namespaces[..CLIENTS])?;

@@ -161,8 +161,10 @@ fn create_services(node: &Node, clients: usize) -> Result<()> {
         Ok(())
     };
     std::thread::scope(|scope| {
-        let threads = (0..clients).map(|client| scope.spawn(move || create(client)));
-        let mut threads = threads.collect::<Vec<_>>().into_iter();
+        let mut threads = (0..clients)
+            .map(|client| scope.spawn(move || create(client)))
+            .collect::<Vec<_>>()
+            .into_iter();
         threads.try_for_each(|thread| thread.join().expect("a client does not panic"))
     })
 }

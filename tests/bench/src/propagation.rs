@@ -79,7 +79,8 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
     let silent = lab.node(3);
     start(&lab, "web", "--mode global")?;
     Probe::of_service(&lab, 0, "web", 4)?;
-    let (mut times, mut known) = (Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut known = Vec::new();
     for _ in 0..DEAD_RUNS {
         wait_for("gossip to include all nodes", || {
             let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log"))?;
@@ -89,8 +90,8 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
             Ok(if all_up { Ok(()) } else { Err(last) })
         })?;
         let clients = Probe::of_service(&lab, 0, "clients", 4)?;
-        let client = clients.iter().find(|probe| probe.node == 1);
-        let client = client.context("every node has a client")?;
+        let client =
+            clients.iter().find(|probe| probe.node == 1).context("every node has a client")?;
         let address = virtual_address(client, "web")?;
         let namespace = Namespace::of_process(client.pid)?;
         wait_calm(&namespace, address).context("before anything is cut")?;
@@ -99,17 +100,18 @@ pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()
         silent.plug(false)?;
         let (lost, down) = std::thread::scope(|scope| {
             let lost = scope.spawn(|| wait_calm(&namespace, address));
-            let down = control.wait("the managers to mark the node as down", |client| {
-                Ok(client.nodes_ready()? == 3)
-            });
-            let down = down.map(|()| cut.elapsed());
+            let down = control
+                .wait("the managers to mark the node as down", |client| {
+                    Ok(client.nodes_ready()? == 3)
+                })
+                .map(|()| cut.elapsed());
             match lost.join() {
                 Ok(lost) => (lost, down),
                 Err(panic) => std::panic::resume_unwind(panic),
             }
         });
-        let lost = lost.context("after the cut")?;
-        let lost = lost.context("no connection to a silent node was lost")?;
+        let lost =
+            lost.context("after the cut")?.context("no connection to a silent node was lost")?;
         times.push(lost.duration_since(cut).as_secs_f64());
         known.push(down?.as_secs_f64());
         silent.plug(true)?;

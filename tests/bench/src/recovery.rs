@@ -21,10 +21,13 @@ const RUNS: usize = 3;
 pub(crate) fn large_swarm(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = swarm(programs, 1, 0)?;
     fill(lab.node(0))?;
-    let (key, file) = (lab.dir().join("key"), lab.dir().join("swarm.backup"));
+    let key = lab.dir().join("key");
+    let file = lab.dir().join("swarm.backup");
     std::fs::write(&key, "correct horse battery staple")?;
-    let (key, file) = (key.display().to_string(), file.display().to_string());
-    let (mut backups, mut writes) = (vec![], vec![]);
+    let key = key.display().to_string();
+    let file = file.display().to_string();
+    let mut backups = vec![];
+    let mut writes = vec![];
     for run in 0..RUNS {
         let (time, rate) = during_writes(lab.node(0), run, || {
             lab.node(0).ctl(&["backup", "--key-file", &key, &file])

@@ -47,7 +47,9 @@ fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
     };
     // With one replica, the step needs no further task, whose start would count too.
     ctl("service create -q --name web --publish 8080:8080 --no-resolve-image web:1")?;
-    let (mut floors, mut switches, mut rollbacks) = (vec![], vec![], vec![]);
+    let mut floors = vec![];
+    let mut switches = vec![];
+    let mut rollbacks = vec![];
     for _ in 0..RUNS {
         ctl("service update -q --env-add VERSION=2 --update-steps 0%,100% web")?;
         floors.push(switch("service update -d web", "1")?);
@@ -81,11 +83,12 @@ fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
         // Each run meets another phase of the reports.
         std::thread::sleep(if run == 0 { WARM_UP } else { CALM + run * 4 * REQUEST_PERIOD });
         limit(8)?;
-        let (start, mut client) = (Instant::now(), Client::new(lab.node(0))?);
+        let start = Instant::now();
+        let mut client = Client::new(lab.node(0))?;
         busy_ms.store(32, Ordering::Relaxed);
         eventually("growth", || {
-            let statuses = client.tasks("web")?.into_iter().filter_map(|it| it.status);
-            Ok(statuses.filter(|it| it.state == crate::client::RUNNING).count() > 1)
+            let statuses = client.tasks("web")?.into_iter().filter_map(|task| task.status);
+            Ok(statuses.filter(|status| status.state == crate::client::RUNNING).count() > 1)
         })?;
         Ok(start.elapsed().as_secs_f64())
     };

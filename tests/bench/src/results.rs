@@ -238,11 +238,13 @@ impl Results {
             let docker = measured.map_or("-".to_owned(), |value| format!("{value:.3}"));
             let relation = if is_rate { '\u{2265}' } else { '\u{2264}' };
             let verdict = if kept { "" } else { "  MISSED" };
-            let floor = target.floor.and_then(|name| {
-                let (value, unit) = self.ours.get(name)?;
-                Some(format!("  ({name} {value:.3} {unit})"))
-            });
-            let floor = floor.unwrap_or_default();
+            let floor = target
+                .floor
+                .and_then(|name| {
+                    let (value, unit) = self.ours.get(name)?;
+                    Some(format!("  ({name} {value:.3} {unit})"))
+                })
+                .unwrap_or_default();
             eprintln!(
                 "# {:<30} {value:>10.3} {relation}{:>11} {docker:>12} {unit}{floor}{verdict}",
                 target.name, target.bound

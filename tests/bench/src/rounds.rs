@@ -23,7 +23,7 @@ impl Rounds {
         let pair = self.0.entry(name.to_owned()).or_default();
         unit.clone_into(&mut pair.unit);
         for (all, value) in [(&mut pair.ours, ours), (&mut pair.docker, docker)] {
-            all.insert(all.partition_point(|it| *it < value), value);
+            all.insert(all.partition_point(|other| *other < value), value);
         }
     }
 
@@ -34,10 +34,7 @@ impl Rounds {
             let figures = |all: &[f64]| (all[all.len() / 2], all[0], all[all.len() - 1]);
             let [(ours, min, max), (docker, docker_min, docker_max)] =
                 [figures(ours), figures(docker)];
-            let loss = match is_rate(unit) {
-                true => docker - ours,
-                false => ours - docker,
-            };
+            let loss = if is_rate(unit) { docker - ours } else { ours - docker };
             let is_slower = loss > (max - min).max(docker_max - docker_min);
             eprintln!(
                 "# {name:<36} {ours:.3} ({min:.3} to {max:.3}), Docker {docker:.3} \

@@ -74,7 +74,8 @@ fn timed(lab: &Lab, site: &Site, path: &str) -> Result<f64> {
 fn hanging_shadow(lab: &Lab, site: &Site, results: &mut Results) -> Result<()> {
     let measure =
         || (0..600).map(|_| Ok(timed(lab, site, "/slow/5")? * 1e3)).collect::<Result<_>>().map(p99);
-    let (mut stable, mut shadowed) = (vec![], vec![]);
+    let mut stable = vec![];
+    let mut shadowed = vec![];
     for _ in 0..RUNS {
         lab.node(0).try_run("service update -q --env-add FAULT=hang --stop-grace-period 0s --update-steps 0%,shadow-100% web")?;
         stable.push(measure()?);
@@ -93,7 +94,8 @@ fn rollback(lab: &Lab, site: &Site) -> Result<f64> {
     lab.node(0).try_run(
         "service update -q --env-add FAULT=error --update-steps 50% --update-max-error-rate 2% web",
     )?;
-    let (mut errors, mut start) = (0, Instant::now());
+    let mut errors = 0;
+    let mut start = Instant::now();
     loop {
         ensure!(start.elapsed() < TIMEOUT, "no rollback");
         match site.request(lab.node(0).address(), "GET /", &["Cookie: swarm-trial=0"])?.status {
@@ -113,7 +115,8 @@ fn new_routes(lab: &Lab) -> Result<Vec<f64>> {
         ))?;
     }
     let run = |number| {
-        let (host, start) = (format!("new{number}"), Instant::now());
+        let host = format!("new{number}");
+        let start = Instant::now();
         lab.node(0)
             .try_run(&format!("service update -d --route-add {host},port=8080,tls=off web"))?;
         Site::http(&host).wait(lab, 0..3)?;

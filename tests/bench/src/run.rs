@@ -53,7 +53,8 @@ pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
     let config = crun::config(&image, &args, &[]);
     let command = "crun run --bundle \"$0\" \"$word\"";
     let mut crun = Crun::start(&dir.path().join("bundle"), &config, command)?;
-    let (mut ours, mut theirs) = (vec![], vec![]);
+    let mut ours = vec![];
+    let mut theirs = vec![];
     for round in 0..ROUNDS {
         let start = Instant::now();
         let mut run = node.ctl_command(&["run", "--rm", IMAGE, busybox::PROGRAM, "true"]);
@@ -120,7 +121,7 @@ fn memory(node: &Node, results: &mut Results) -> Result<()> {
     let of_task = additional(&mut || {
         let mut client = Client::new(node)?;
         let mut service = spec("m", MANY as u64);
-        if let Some(container) = service.task.as_mut().and_then(|it| it.container.as_mut()) {
+        if let Some(container) = service.task.as_mut().and_then(|task| task.container.as_mut()) {
             *container = program();
         }
         client.create(service)?;

@@ -90,7 +90,8 @@ fn running(nodes: usize, tasks: usize, add: &mut Add<'_>) -> Result<()> {
     }
     events(&mut leader, add)?;
 
-    let (start, before) = (Instant::now(), memory("VmRSS")?);
+    let start = Instant::now();
+    let before = memory("VmRSS")?;
     // Resets the peak.
     std::fs::write("/proc/self/clear_refs", "5")?;
     let bytes = codec::encode_snapshot(&leader.state);
@@ -121,25 +122,28 @@ fn events(leader: &mut Leader, add: &mut Add<'_>) -> Result<()> {
         add(name, "ms", runs.collect::<Result<_>>()?);
         anyhow::Ok(())
     };
-    measure("report", 1.0, &mut |it| it.commit(reports(1, TaskState::Running)))?;
-    measure("report_in_batch", 100.0, &mut |it| it.commit(reports(100, TaskState::Running)))?;
-    measure("task_fails", 1.0, &mut |it| it.commit(reports(1, TaskState::Failed)))?;
+    measure("report", 1.0, &mut |leader| leader.commit(reports(1, TaskState::Running)))?;
+    measure("report_in_batch", 100.0, &mut |leader| {
+        leader.commit(reports(100, TaskState::Running))
+    })?;
+    measure("task_fails", 1.0, &mut |leader| leader.commit(reports(1, TaskState::Failed)))?;
     let mut number = 0;
     let mut next = |leader: &Leader| {
         number += 7;
         let node = leader.state.node(leader.nodes[number]);
-        node.map(|it| Node::clone(it)).context("a node is missing")
+        node.map(|node| Node::clone(node)).context("a node is missing")
     };
-    measure("label", 1.0, &mut |it| {
-        let mut node = next(it)?;
+    measure("label", 1.0, &mut |leader| {
+        let mut node = next(leader)?;
         node.spec.labels.insert("rack".into(), "r1".into());
-        it.commit([Action::Update(node.into())])
+        leader.commit([Action::Update(node.into())])
     })?;
     measure("node_joins", 1.0, &mut Leader::join)?;
-    measure("node_lost", 1.0, &mut |it| {
-        let (node, state) = (next(it)?.id, NodeState::Down);
-        it.down.insert(node);
-        it.commit([Action::NodeStatus {
+    measure("node_lost", 1.0, &mut |leader| {
+        let node = next(leader)?.id;
+        let state = NodeState::Down;
+        leader.down.insert(node);
+        leader.commit([Action::NodeStatus {
             node,
             status: NodeStatus { state, ..NodeStatus::default() },
             description: None,

@@ -22,7 +22,8 @@ pub(crate) fn many_containers(programs: &Programs, results: &mut Results) -> Res
     let mut client = Client::new(lab.node(0))?;
     client.create(spec("web", CONTAINERS.into()))?;
     client.wait_running("web", CONTAINERS.into())?;
-    let (mut times, mut cpu) = (vec![], vec![]);
+    let mut times = vec![];
+    let mut cpu = vec![];
     for _ in 0..RUNS {
         std::thread::sleep(PAUSE);
         let cpu_before = lab.node(0).cpu_time()?;

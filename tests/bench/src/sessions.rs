@@ -84,10 +84,10 @@ async fn measure(
             senders.push(sender);
         }
         Ok(())
-    });
-    let registration = registration.await?;
+    })
+    .await?;
     if work == Work::NetworkOfAllNodes {
-        let all = (1..=nodes).map(|it| attached(it, it, 2));
+        let all = (1..=nodes).map(|number| attached(number, number, 2));
         add("network_of_all_nodes", vec![propose(all.collect()).await?]);
         return Ok(());
     }
@@ -99,11 +99,11 @@ async fn measure(
         Ok(())
     });
     add("heartbeat", vec![heartbeats.await? / f64::from(nodes)]);
-    propose((1..=10).map(|it| attached(it, it, 1)).collect()).await?;
+    propose((1..=10).map(|number| attached(number, number, 1)).collect()).await?;
     let events: [(&str, &dyn Fn(u32) -> Action); 3] = [
-        ("other_commit", &|it| Action::Create(task((nodes + it).into()).into())),
-        ("node_joins", &|it| Action::Create(node((nodes + it).into()).into())),
-        ("task_on_10_nodes", &|it| attached(100 + it, 1 + it % 10, 1)),
+        ("other_commit", &|number| Action::Create(task((nodes + number).into()).into())),
+        ("node_joins", &|number| Action::Create(node((nodes + number).into()).into())),
+        ("task_on_10_nodes", &|number| attached(100 + number, 1 + number % 10, 1)),
     ];
     for (name, event) in events {
         let mut runs = vec![];
@@ -158,8 +158,7 @@ async fn start(
 
 /// A header takes the place of the certificate.
 fn identify(mut request: Request<()>) -> Result<Request<()>, tonic::Status> {
-    let number = request.metadata().get("node");
-    let number = number.and_then(|it| it.to_str().ok()?.parse().ok());
+    let number = request.metadata().get("node").and_then(|value| value.to_str().ok()?.parse().ok());
     let identity = NodeIdentity {
         node_id: NodeId::from_number(
             number.ok_or_else(|| tonic::Status::unauthenticated("no node"))?,
@@ -188,7 +187,8 @@ async fn agent(
         std::future::ready(connection.take().context("the connection has ended"))
     });
     let channel = Endpoint::from_static("http://manager").connect_with_connector_lazy(connect);
-    let messages = ReceiverStream::new(messages).map(|it| AgentMessage { message: Some(it) });
+    let messages =
+        ReceiverStream::new(messages).map(|message| AgentMessage { message: Some(message) });
     let mut request = Request::new(messages);
     request.metadata_mut().insert("node", number.into());
     let mut client = DispatcherClient::new(channel);

@@ -36,7 +36,8 @@ impl SimulatedSwarm {
                 .enable_all()
                 .build()
         };
-        let (own, workers) = (runtime("leader")?, runtime(WORKER_THREADS)?);
+        let own = runtime("leader")?;
+        let workers = runtime(WORKER_THREADS)?;
         let mut cluster = own.block_on(Cluster::new().managers(1).start())?;
         workers.block_on(async {
             for number in 1..nodes {
@@ -53,7 +54,8 @@ impl SimulatedSwarm {
 pub(crate) fn percentages() -> Result<Vec<f64>> {
     std::thread::sleep(PERIOD);
     let period = |_| {
-        let (start, before) = (Instant::now(), leader_time()?);
+        let start = Instant::now();
+        let before = leader_time()?;
         std::thread::sleep(PERIOD);
         Ok(leader_time()?.saturating_sub(before).div_duration_f64(start.elapsed()) * 100.0)
     };

@@ -47,14 +47,15 @@ pub(crate) fn deploy(programs: &Programs, results: &mut Results) -> Result<()> {
     let many = lab.dir().join("many.yaml");
     std::fs::write(&many, file(100)?)?;
     let mut client = Client::new(lab.node(0))?;
-    let (mut up, mut same) = (vec![], vec![]);
+    let mut up = vec![];
+    let mut same = vec![];
     for _ in 0..RUNS {
         let start = Instant::now();
         stack(&["deploy", "many"], &many)?;
         client.wait("all services to run", |client| {
             let tasks = client.tasks("")?;
             let is_running =
-                |task: &&Task| task.status.as_ref().is_some_and(|it| it.state == RUNNING);
+                |task: &&Task| task.status.as_ref().is_some_and(|status| status.state == RUNNING);
             Ok(tasks.iter().filter(is_running).count() == 100)
         })?;
         up.push(start.elapsed().as_secs_f64());

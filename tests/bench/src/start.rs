@@ -126,7 +126,8 @@ impl Bench {
                 None
             }
         };
-        let (mut ours, mut theirs) = (vec![], vec![]);
+        let mut ours = vec![];
+        let mut theirs = vec![];
         for round in 0..ROUNDS {
             let start = Instant::now();
             let container = self.runtime.create(&format!("one-{round}"), &spec).await?;
@@ -159,7 +160,9 @@ impl Bench {
             let start = Instant::now();
             let mut tasks = JoinSet::new();
             for number in 0..MANY {
-                let (runtime, spec, busy) = (self.runtime.clone(), spec.clone(), busy.clone());
+                let runtime = self.runtime.clone();
+                let spec = spec.clone();
+                let busy = busy.clone();
                 tasks.spawn(async move {
                     let _permit = busy.acquire().await;
                     let id = format!("many-{run}-{number}");
@@ -168,8 +171,8 @@ impl Bench {
                     Ok(container)
                 });
             }
-            let containers = tasks.join_all().await;
-            let containers: Result<Vec<_>, runtime::Error> = containers.into_iter().collect();
+            let containers: Result<Vec<_>, runtime::Error> =
+                tasks.join_all().await.into_iter().collect();
             let containers = containers?;
             self.wait_started(MANY)?;
             times.push(start.elapsed().as_secs_f64());

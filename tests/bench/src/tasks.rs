@@ -33,7 +33,9 @@ fn bursts(
     let node = lab.node(0);
     let mut client = Client::new(node)?;
     for count in [1_u32, 100] {
-        let (mut up, mut cpu, mut down) = (vec![], vec![], vec![]);
+        let mut up = vec![];
+        let mut cpu = vec![];
+        let mut down = vec![];
         for run in 0..RUNS {
             let name = format!("s{count}x{run}");
             let cpu_before = node.cpu_time()?;
@@ -101,7 +103,8 @@ pub(crate) fn job(programs: &Programs, results: &mut Results) -> Result<()> {
 /// Processor time for one more task on an empty node, and on one with 500.
 pub(crate) fn crowd(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 0)?;
-    let (node, mut client) = (lab.node(0), Client::new(lab.node(0))?);
+    let node = lab.node(0);
+    let mut client = Client::new(lab.node(0))?;
     let mut cost = |name: String, count| {
         let before = node.cpu_time()?;
         client.create(spec(&name, count))?;

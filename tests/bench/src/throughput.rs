@@ -27,12 +27,14 @@ const BORINGTUN_CLI: &str = "boringtun-cli@0.7.1";
 
 /// The plain device is on machines without a daemon, whose rules would slow it down too.
 pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> {
-    let (lab, mut bare) =
-        (swarm(programs, 1, 1)?, Lab::new(harness::LabOptions::new(programs.clone()))?);
+    let lab = swarm(programs, 1, 1)?;
+    let mut bare = Lab::new(harness::LabOptions::new(programs.clone()))?;
     bare.add_node()?;
     bare.add_node()?;
-    let ((ends, address), by_hand) = (tasks(&lab, "")?, VxlanByHand::new(&bare)?);
-    let (mut ours, mut floor) = (vec![], vec![]);
+    let (ends, address) = tasks(&lab, "")?;
+    let by_hand = VxlanByHand::new(&bare)?;
+    let mut ours = vec![];
+    let mut floor = vec![];
     for _ in 0..2 {
         ours.extend(rates(ends.each_ref(), address)?);
         floor.extend(rates(by_hand.ends.each_ref(), by_hand.address()?)?);
@@ -105,7 +107,8 @@ impl<'a> VxlanByHand<'a> {
         };
         for (index, end) in created.ends.iter().enumerate() {
             let [own, other] = [created.nodes[index], created.nodes[1 - index]];
-            let (number, path) = (index + 1, end.path());
+            let number = index + 1;
+            let path = end.path();
             for words in [
                 "link add hand0 type bridge".to_owned(),
                 format!(
@@ -183,7 +186,8 @@ impl Boringtun {
                 child.context("starting boringtun")
             })?;
             tunnels.0.push(child);
-            let (number, other) = (index + 1, 2 - index);
+            let number = index + 1;
+            let other = 2 - index;
             configure(
                 &device,
                 &format!(

@@ -61,8 +61,9 @@ pub(crate) fn pipe(
     let key = PrivateKeyDer::Pkcs8(signing_key.serialize_der().into());
     let mut roots = RootCertStore::empty();
     roots.add(cert.der().clone())?;
-    let server = ServerConfig::builder().with_no_client_auth();
-    let mut server = server.with_single_cert(vec![cert.der().clone()], key)?;
+    let mut server = ServerConfig::builder()
+        .with_no_client_auth()
+        .with_single_cert(vec![cert.der().clone()], key)?;
     // The client would close the connection before it has read them.
     server.send_tls13_tickets = 0;
     let server = Arc::new(server);

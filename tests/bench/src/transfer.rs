@@ -63,7 +63,8 @@ fn receive(
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(CONNECT_MAX))?;
     let mut block = vec![0; BLOCK_BYTES];
-    let (start, mut bytes) = (Instant::now(), 0_u64);
+    let start = Instant::now();
+    let mut bytes = 0_u64;
     loop {
         match uninterrupted(|| stream.read(&mut block))? {
             0 => break,

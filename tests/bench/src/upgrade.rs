@@ -22,7 +22,8 @@ const WRITE_MAX: Duration = Duration::from_secs(30);
 pub(crate) fn rolling_restart(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, MANAGERS, 0)?;
     wait_reachable(&lab, 0)?;
-    let (mut gaps, mut failures) = (vec![], vec![]);
+    let mut gaps = vec![];
+    let mut failures = vec![];
     for run in 0..RUNS {
         let mut total = Writes::default();
         for node in 0..MANAGERS {
@@ -63,7 +64,8 @@ fn during_restart(lab: &Lab, node: usize, run: usize) -> Result<Writes> {
     std::thread::scope(|scope| {
         let writers: Vec<_> = others
             .map(|other| {
-                let (is_over, prefix) = (&is_over, format!("w{run}-{node}-{other}"));
+                let is_over = &is_over;
+                let prefix = format!("w{run}-{node}-{other}");
                 scope.spawn(move || write(lab.node(other), &prefix, is_over))
             })
             .collect();

@@ -31,7 +31,9 @@ while :; do /bin/busybox sleep 0.1; done";
 pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 2)?;
     lab.load_image(&ImageRecipe::busybox())?;
-    let (manager, first, second) = (lab.node(0), lab.node(1), lab.node(2));
+    let manager = lab.node(0);
+    let first = lab.node(1);
+    let second = lab.node(2);
     for (name, files, bytes) in VOLUMES {
         let result = |what: &str| format!("volumes.{name}.{what}");
         first.ctl(&["volume", "create", name])?;
@@ -132,7 +134,8 @@ fn timed_move(manager: &Node, nodes: [&Node; 2], volume: &str) -> Result<(f64, f
         let pid = node.pids_of("swarmd")?.into_iter().min().context("no daemon runs")?;
         daemons.push((node, pid, node.memory_kib(pid)?));
     }
-    let (start, mut growth) = (Instant::now(), 0_u64);
+    let start = Instant::now();
+    let mut growth = 0_u64;
     let mut client = start_move(manager, volume, nodes[1])?;
     while client.try_wait()?.is_none() {
         for &(node, pid, before) in &daemons {
@@ -156,7 +159,8 @@ fn downtime(
     );
     manager.ctl(&[words(&create), vec![SCRIPT]].concat())?;
     std::thread::sleep(AGE);
-    let (old, new) = (data(from, name), data(to, name));
+    let old = data(from, name);
+    let new = data(to, name);
     let first = std::fs::read(old.join("started"))?;
     let client = start_move(manager, name, to)?;
     let stopping = old.join("stopping");

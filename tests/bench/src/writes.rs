@@ -24,7 +24,8 @@ const RUNS: usize = 3;
 pub(crate) fn one_manager(programs: &Programs, results: &mut Results) -> Result<()> {
     measure(programs, 1, "store1", results)?;
     let lab = swarm(programs, 1, 0)?;
-    let (write, request) = (synced_write(lab.node(0))?, empty_request(lab.node(0))?);
+    let write = synced_write(lab.node(0))?;
+    let request = empty_request(lab.node(0))?;
     results.add("store1.synced_write", "ms", vec![write * 1e3]);
     results.add("store1.empty_request", "ms", vec![request * 1e3]);
     results.add("store1.floor", "services/s", vec![1.0 / (write + request)]);

@@ -110,8 +110,10 @@ fn leaks(history: &History) -> Findings {
     let resources = history.end.resources.iter();
     let grown = resources.filter(|resource| resource.after > resource.before + resource.tolerance);
     at_the_end(history, grown, |resource| {
-        let (node, name) = (resource.node + 1, &resource.name);
-        let (before, after) = (resource.before, resource.after);
+        let node = resource.node + 1;
+        let name = &resource.name;
+        let before = resource.before;
+        let after = resource.after;
         format!("n{node} had {before} {name} before the application, and has {after} after it")
     })
 }

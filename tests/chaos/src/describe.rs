@@ -6,7 +6,8 @@ use crate::history::{Container, Fault, Outcome, Span, Work};
 
 impl Display for Span {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let (start, end) = (self.start.as_secs_f64(), self.end.as_secs_f64());
+        let start = self.start.as_secs_f64();
+        let end = self.end.as_secs_f64();
         write!(f, "{start:.2} to {end:.2} s")
     }
 }
@@ -40,7 +41,8 @@ impl Display for Work {
         if let Some(node) = self.node {
             write!(f, " n{}", node + 1)?;
         }
-        let (manager, length) = (self.manager + 1, self.span.length());
+        let manager = self.manager + 1;
+        let length = self.span.length();
         write!(f, " through n{manager} in {length:.1?}: {}", self.outcome)
     }
 }

@@ -68,14 +68,16 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Options> {
 
 fn number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u64> {
     let number = value.parse::<u64>().ok();
-    let (min, max) = (range.start(), range.end());
+    let min = range.start();
+    let max = range.end();
     number
         .filter(|number| range.contains(number))
         .with_context(|| format!("invalid {name} {value:?}: use a number from {min} to {max}"))
 }
 
 fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
-    let (nodes, faults) = (usize::try_from(options.nodes)?, options.faults.as_deref());
+    let nodes = usize::try_from(options.nodes)?;
+    let faults = options.faults.as_deref();
     let mut schedule = Schedule::generate(options.seed, nodes, options.minutes, faults)?;
     if let Some(steps) = &options.steps {
         repeat::select(&mut schedule, steps)?;
@@ -89,7 +91,8 @@ fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
             let found = run(shorter, &dir.join(format!("shrink-{attempt}")))?;
             anyhow::Ok(found.iter().any(|other| other.checker == first.checker))
         })?;
-        let (checker, command) = (first.checker, repeat::command(&shortest));
+        let checker = first.checker;
+        let command = repeat::command(&shortest);
         println!("The shortest run in which `{checker}` has failed:\n  {command}");
     }
     Ok(violations)

@@ -5,13 +5,12 @@ use crate::schedule::Schedule;
 /// The command that runs this schedule again.
 pub fn command(schedule: &Schedule) -> String {
     let ids: Vec<usize> = schedule.steps.iter().map(|step| step.id).collect();
-    let ranges = ids.chunk_by(|id, next| id + 1 == *next);
-    let ranges = ranges.map(|range| match range {
+    let ranges = ids.chunk_by(|id, next| id + 1 == *next).map(|range| match range {
         [first, .., last] => format!("{first}-{last}"),
         _ => range[0].to_string(),
     });
-    let faults = schedule.faults.as_ref();
-    let faults = faults.map_or_else(String::new, |list| format!(" --faults {list}"));
+    let faults =
+        schedule.faults.as_ref().map_or_else(String::new, |list| format!(" --faults {list}"));
     format!(
         "cargo xtask chaos --seed {} --minutes {} --nodes {}{faults} --steps={}",
         schedule.seed,

@@ -19,12 +19,10 @@ pub fn html(history: &History, violations: &[Violation]) -> String {
         let text = format!("{}: {}", violation.checker, violation.message);
         (violation.at, text)
     });
-    let faults = history.faults.iter();
-    let faults = faults.map(|fault| (fault.span.start, fault.to_string()));
+    let faults = history.faults.iter().map(|fault| (fault.span.start, fault.to_string()));
     let work = history.work.iter();
     let work = work.map(|work| (work.span.start, work.to_string()));
-    let skipped = history.skipped.iter();
-    let skipped = skipped.map(|reason| (Time::ZERO, format!("skipped: {reason}")));
+    let skipped = history.skipped.iter().map(|reason| (Time::ZERO, format!("skipped: {reason}")));
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>{title}</title>\
          <style>{STYLE}</style>\n<h1>{title}</h1><p>{}</p><pre>{}</pre>\n{}\
@@ -40,10 +38,8 @@ pub fn html(history: &History, violations: &[Violation]) -> String {
 
 /// The size of a run, and how busy its machine was.
 pub fn totals(history: &History) -> String {
-    let calls = history.operations.iter();
-    let calls = calls.filter(|operation| operation.outcome == Outcome::Done);
-    let requests = history.requests.iter();
-    let requests = requests.filter(|request| request.outcome == Outcome::Done);
+    let calls = history.operations.iter().filter(|operation| operation.outcome == Outcome::Done);
+    let requests = history.requests.iter().filter(|request| request.outcome == Outcome::Done);
     let factors = history.timeout_factors.iter().map(|(_, factor)| *factor);
     format!(
         "{} s with {} faults, {} operator steps and {} containers; {} of {} calls to the store and \
@@ -64,7 +60,8 @@ fn table(rows: impl Iterator<Item = (Time, String)>) -> String {
     let mut rows: Vec<_> = rows.collect();
     rows.sort_by_key(|(at, _)| *at);
     let rows = rows.iter().map(|(at, text)| {
-        let (at, text) = (at.as_secs_f64(), escape(text));
+        let at = at.as_secs_f64();
+        let text = escape(text);
         format!("<tr><td>{at:.1}&nbsp;s</td><td>{text}</td></tr>\n")
     });
     format!("<table>\n{}</table>\n", rows.collect::<Vec<_>>().concat())

@@ -27,7 +27,8 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
         println!("Skipped {reason}");
     }
     for violation in &violations {
-        let (at, checker) = (violation.at.as_secs_f64(), violation.checker);
+        let at = violation.at.as_secs_f64();
+        let checker = violation.checker;
         println!("{at:6.1} s  {checker}: {}", violation.message);
     }
     println!("Report: {}", page.display());
@@ -40,7 +41,8 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
         println!("Seed {} has passed", history.schedule.seed);
     } else {
         println!("Logs and disks: {}", dir.display());
-        let (count, command) = (violations.len(), repeat::command(&history.schedule));
+        let count = violations.len();
+        let command = repeat::command(&history.schedule);
         println!("Failed with {count} violations. To repeat the run:\n  {command}");
     }
     Ok(violations)

@@ -69,8 +69,8 @@ impl Accepted {
         scenario: &str,
         differences: &mut Vec<Difference>,
     ) -> Vec<&Location> {
-        let places = self.places();
-        let places: Vec<_> = places.filter(|place| matches(&place.scenario, scenario)).collect();
+        let places: Vec<_> =
+            self.places().filter(|place| matches(&place.scenario, scenario)).collect();
         let mut used = vec![];
         differences.retain(|difference| {
             let count = used.len();

@@ -154,8 +154,8 @@ fn pairs(stdout: &[u8]) -> Value {
 
 /// Merges consecutive documents, the later ones over the earlier ones. Other texts are sent as they are.
 fn merged(text: &str) -> Option<Value> {
-    let documents = serde_json::Deserializer::from_str(text).into_iter();
-    let documents: Vec<Value> = documents.collect::<Result<_, _>>().ok()?;
+    let documents: Vec<Value> =
+        serde_json::Deserializer::from_str(text).into_iter().collect::<Result<_, _>>().ok()?;
     documents.into_iter().reduce(merge)
 }
 

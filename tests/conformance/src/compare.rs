@@ -23,7 +23,8 @@ pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
     let mut differences = vec![];
     for (docker, ours) in docker.iter().zip(ours) {
         let mut add = |fact: &str, values: [String; 2]| {
-            let (step, fact) = (docker.line.clone(), fact.to_owned());
+            let step = docker.line.clone();
+            let fact = fact.to_owned();
             let [docker, ours] = values;
             differences.push(Difference { step, fact, docker, ours });
         };

@@ -195,7 +195,8 @@ impl Engine {
     /// Removes all that a scenario has left, and restores the images. A swarm remains.
     pub(crate) fn reset(&self) -> Result<()> {
         let images = wait_for("the removal of all objects", || {
-            let (mut images, mut left) = (vec![], vec![]);
+            let mut images = vec![];
+            let mut left = vec![];
             for object in self.objects()? {
                 left.extend(self.remove(&object)?);
                 if object.kind == "images" {

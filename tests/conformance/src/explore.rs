@@ -144,8 +144,8 @@ fn with_number(option: &str, number: &str) -> String {
 /// Differences of the same kind probably have the same cause.
 fn kind(difference: &Difference) -> String {
     if difference.fact == STATUS {
-        let reasons = format!("{} {}", difference.docker, difference.ours);
-        let reasons = reasons.replace(|letter: char| letter.is_ascii_digit(), "");
+        let reasons = format!("{} {}", difference.docker, difference.ours)
+            .replace(|letter: char| letter.is_ascii_digit(), "");
         format!("{} {reasons}", call(&difference.step).1)
     } else {
         difference.fact.clone()

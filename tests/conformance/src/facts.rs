@@ -116,16 +116,14 @@ pub(crate) fn matches(pattern: &str, text: &str) -> bool {
         return pattern == text;
     };
     text.strip_prefix(start).is_some_and(|text| {
-        let starts = text.char_indices().map(|(index, _)| index);
-        let mut starts = starts.chain([text.len()]);
+        let mut starts = text.char_indices().map(|(index, _)| index).chain([text.len()]);
         starts.any(|index| matches(pattern, &text[index..]))
     })
 }
 
 /// Whether a pattern matches the path of a fact, or that of an object around it.
 pub(crate) fn covers(pattern: &str, path: &str) -> bool {
-    let ends = path.match_indices('.').map(|(index, _)| index);
-    let mut ends = ends.chain([path.len()]);
+    let mut ends = path.match_indices('.').map(|(index, _)| index).chain([path.len()]);
     ends.any(|end| matches(pattern, &path[..end]))
 }
 

@@ -49,10 +49,12 @@ pub(crate) fn recording_name(suite: &Suite) -> String {
 pub(crate) fn recording(suite: &Suite) -> Result<Recording> {
     let outdated = || format!("the recording is outdated: run `cargo xtask record {}`", suite.name);
     let recording = Recording::parse(&read(&recording_name(suite)).with_context(outdated)?)?;
-    let recorded = recording.scenarios.iter();
-    let recorded = recorded.flat_map(|(name, all)| all.iter().map(move |step| (name, &step.line)));
-    let written = suite.scenarios.iter();
-    let written = written.flat_map(|one| one.steps.iter().map(|step| (&one.name, &step.line)));
+    let recorded = recording
+        .scenarios
+        .iter()
+        .flat_map(|(name, all)| all.iter().map(move |step| (name, &step.line)));
+    let written =
+        suite.scenarios.iter().flat_map(|one| one.steps.iter().map(|step| (&one.name, &step.line)));
     ensure!(recorded.eq(written), outdated());
     Ok(recording)
 }

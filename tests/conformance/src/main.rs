@@ -29,7 +29,8 @@ fn compare(pattern: &str) -> Result<()> {
 }
 
 fn run_explorer(options: &[&str], explore: fn(u64, Duration) -> Result<()>) -> Result<()> {
-    let (mut seed, mut seconds) = (1, 60);
+    let mut seed = 1;
+    let mut seconds = 60;
     for option in options {
         let (number, text) = match option.split_once('=') {
             Some(("--seed", text)) => (&mut seed, text),

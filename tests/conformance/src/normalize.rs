@@ -209,7 +209,8 @@ mod tests {
     fn values_of_one_run_become_placeholders() {
         let mut normalizer =
             Normalizer::new("/n1/state".into(), vec![("/n1/work".into(), "<dir>")]);
-        let (known, unknown) = ("a1".repeat(32), "b2".repeat(32));
+        let known = "a1".repeat(32);
+        let unknown = "b2".repeat(32);
         normalizer.learn(&known, "/web");
         for (field, value, expected) in [
             ("Id", json!(known), json!("<web>")),

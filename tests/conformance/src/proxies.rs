@@ -112,7 +112,8 @@ pub fn explore(seed: u64, duration: Duration) -> Result<()> {
                 smaller.shapes.remove(index);
                 let remaining = compare(&smaller)?;
                 if !remaining.is_empty() {
-                    (case, found) = (smaller, remaining);
+                    case = smaller;
+                    found = remaining;
                 }
             }
             if kinds.insert(case.to_string()) {

@@ -14,17 +14,20 @@ use crate::{files, workers};
 /// Records the files with these names, or all.
 pub fn record(names: &[&str]) -> Result<()> {
     let suites = files::suites(names)?;
-    let failures = workers::for_each(&suites, |suite| {
+    let failures: Vec<_> = workers::for_each(&suites, |suite| {
         let start = Instant::now();
         let result = record_suite(suite);
-        let (name, seconds) = (&suite.name, start.elapsed().as_secs());
+        let name = &suite.name;
+        let seconds = start.elapsed().as_secs();
         match &result {
             Ok(()) => println!("{name}: {} scenarios in {seconds} s", suite.scenarios.len()),
             Err(error) => println!("{name}: {error:#}"),
         }
         result.is_err().then(|| name.clone())
-    });
-    let failures: Vec<_> = failures.into_iter().flatten().collect();
+    })
+    .into_iter()
+    .flatten()
+    .collect();
     ensure!(failures.is_empty(), "failed to record {}", failures.join(" "));
     Ok(())
 }

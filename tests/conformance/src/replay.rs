@@ -39,11 +39,13 @@ pub fn replay(pattern: &str) -> Result<Report> {
         if let Err(error) = replay.suite(suite, |scenario| is_selected(suite, scenario)) {
             replay.report.failures.push(format!("{}: {error:#}\n", suite.name));
         }
-        let (agreeing, seconds) = (replay.report.agreeing, start.elapsed().as_secs());
+        let agreeing = replay.report.agreeing;
+        let seconds = start.elapsed().as_secs();
         println!("{}: {agreeing} scenarios agree after {seconds} s", suite.name);
         replay
     });
-    let (mut total, mut used) = (Report::default(), vec![]);
+    let mut total = Report::default();
+    let mut used = vec![];
     for replay in results {
         total.agreeing += replay.report.agreeing;
         total.failures.extend(replay.report.failures);

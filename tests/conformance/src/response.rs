@@ -22,8 +22,11 @@ pub(crate) struct Answer {
 
 impl Answer {
     pub(crate) fn of_response(target: &str, response: &Response) -> Result<Self> {
-        let headers = response.head.lines().filter_map(|line| line.split_once(": "));
-        let headers = headers.map(|(name, value)| (name.to_lowercase(), value.to_owned()));
+        let headers = response
+            .head
+            .lines()
+            .filter_map(|line| line.split_once(": "))
+            .map(|(name, value)| (name.to_lowercase(), value.to_owned()));
         let is_failure = response.status >= 400;
         let document = if is_failure {
             let error = response.json().unwrap_or_default();
@@ -66,8 +69,8 @@ pub(crate) fn output(stdout: &[u8], stderr: &[u8]) -> Value {
     if let Some(json) = json.filter(|json| json.is_object() || json.is_array()) {
         return json;
     }
-    let texts = [("stdout", stdout), ("stderr", stderr)].into_iter();
-    let texts = texts.filter(|(_, bytes)| !bytes.is_empty());
+    let texts =
+        [("stdout", stdout), ("stderr", stderr)].into_iter().filter(|(_, bytes)| !bytes.is_empty());
     let fields: Map<_, _> =
         texts.map(|(name, bytes)| (name.to_owned(), text(bytes).into())).collect();
     if fields.is_empty() { Value::Null } else { fields.into() }
@@ -103,8 +106,10 @@ fn archive(bytes: &[u8]) -> Result<Value> {
         let header = entry.header().clone();
         let mut content = entry.link_name_bytes().unwrap_or_default().into_owned();
         entry.read_to_end(&mut content)?;
-        let (kind, mode) = (header.entry_type(), header.mode()? & 0o7777);
-        let (user, group) = (header.uid()?, header.gid()?);
+        let kind = header.entry_type();
+        let mode = header.mode()? & 0o7777;
+        let user = header.uid()?;
+        let group = header.gid()?;
         let described = format!("{kind:?} {mode:o} {user}:{group} {}", text(&content));
         entries.insert(text(&entry.path_bytes()), described.trim_end().into());
     }
@@ -117,10 +122,11 @@ fn events(bytes: &[u8]) -> Result<Value> {
     let mut all = json!({});
     for event in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
         let event = event?;
-        let (actor, action) = (&event["Actor"], plain(&event["Action"]));
+        let actor = &event["Actor"];
+        let action = plain(&event["Action"]);
         let object = &mut all[plain(&event["Type"])][plain(&actor["ID"])];
-        let attributes = actor["Attributes"].as_object().into_iter().flatten();
-        let mut attributes: Vec<_> = attributes.collect();
+        let mut attributes: Vec<_> =
+            actor["Attributes"].as_object().into_iter().flatten().collect();
         attributes.sort_by_key(|(name, _)| *name);
         let described = attributes.into_iter().map(|(name, value)| match &**name {
             "execDuration" => name.clone(),

@@ -50,10 +50,12 @@ impl Suite {
     /// Parses a file, which may use the definitions in `shared`.
     pub(crate) fn parse(name: &str, shared: &str, text: &str) -> Result<Self> {
         let sections = sections(&format!("{shared}\n{text}"))?;
-        let definitions = sections.iter().filter_map(|section| {
-            Some((section.heading.strip_prefix("define ")?, &section.lines[..]))
-        });
-        let definitions = definitions.collect();
+        let definitions = sections
+            .iter()
+            .filter_map(|section| {
+                Some((section.heading.strip_prefix("define ")?, &section.lines[..]))
+            })
+            .collect();
         let mut scenarios = vec![];
         let mut names = HashSet::new();
         for section in &sections {
@@ -78,8 +80,8 @@ impl Suite {
 impl Scenario {
     /// Whether a command of the shell contains this word.
     pub(crate) fn runs(&self, program: &str) -> bool {
-        let commands = self.steps.iter().map(|step| &step.action);
-        let mut commands = commands.filter(|action| action.starts_with("$ "));
+        let mut commands =
+            self.steps.iter().map(|step| &step.action).filter(|action| action.starts_with("$ "));
         commands.any(|command| command.split([' ', '(']).any(|word| word == program))
     }
 }
@@ -91,12 +93,13 @@ fn sections(text: &str) -> Result<Vec<Section>> {
             continue;
         }
         if line.starts_with("== ") || line.starts_with("define ") {
-            let (heading, lines) = (line.to_owned(), vec![]);
+            let heading = line.to_owned();
+            let lines = vec![];
             sections.push(Section { heading, lines });
             continue;
         }
-        let section = sections.last_mut();
-        let section = section.with_context(|| format!("{line:?} is outside of a scenario"))?;
+        let section =
+            sections.last_mut().with_context(|| format!("{line:?} is outside of a scenario"))?;
         match (line.strip_prefix("  "), section.lines.last_mut()) {
             (Some(rest), Some(step)) => *step = format!("{step}\n{rest}"),
             (Some(_), None) => bail!("{line:?} is indented, but continues no step"),
@@ -132,8 +135,8 @@ fn expand(
     };
     let (first, rest) = first_word(arguments);
     for line in *lines {
-        let line = line.replace("${first}", first).replace("${rest}", rest);
-        let line = line.replace("${args}", arguments);
+        let line =
+            line.replace("${first}", first).replace("${rest}", rest).replace("${args}", arguments);
         expand(line.trim_end(), definitions, depth + 1, steps)?;
     }
     Ok(())

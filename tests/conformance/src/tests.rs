@@ -23,7 +23,8 @@ fn swarmd_answers_as_docker_did() {
         return;
     }
     let report = replay(&std::env::var("SCENARIO").unwrap_or_default()).unwrap();
-    let (failures, agreeing) = (report.failures.concat(), report.agreeing);
+    let failures = report.failures.concat();
+    let agreeing = report.agreeing;
     assert!(failures.is_empty(), "{failures}{agreeing} other scenarios agree");
 }
 

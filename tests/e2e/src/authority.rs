@@ -23,12 +23,14 @@ impl Authority {
     /// If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
-        ["pebble", "openssl", "curl"].iter().all(|it| has_package(it, it))
+        ["pebble", "openssl", "curl"].iter().all(|program| has_package(program, program))
     }
 
     /// Starts both servers. DNS knows only these hosts, and gives them this address.
     pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
-        let (dir, own, dns) = (lab.dir(), lab.outside_addresses()[0], lab.dns_server());
+        let dir = lab.dir();
+        let own = lab.outside_addresses()[0];
+        let dns = lab.dns_server();
         let certificate = self_signed(dir, "pebble", &format!("IP:{own}"))?;
         let config = json!({"pebble": {
             "listenAddress": format!("{own}:14000"),

@@ -60,8 +60,8 @@ pub fn whoami_by_udp(at: SocketAddr) -> Result<Caller> {
     socket.connect(at)?;
     socket.send(b"who?")?;
     let mut response = [0; 512];
-    let length = uninterrupted(|| socket.recv(&mut response));
-    let length = length.with_context(|| format!("an answer by UDP of {at}"))?;
+    let length = uninterrupted(|| socket.recv(&mut response))
+        .with_context(|| format!("an answer by UDP of {at}"))?;
     Caller::parse(&String::from_utf8_lossy(&response[..length]))
 }
 

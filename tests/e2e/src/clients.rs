@@ -188,8 +188,8 @@ fn download_from_debian(dir: &Path, action: &[&str]) -> Result<Vec<PathBuf>> {
         ("State::status", "status"),
         ("Cache", ""),
         ("Cache::archives", ""),
-    ];
-    let options = options.map(|(name, path)| format!("-oDir::{name}={}", dir.join(path).display()));
+    ]
+    .map(|(name, path)| format!("-oDir::{name}={}", dir.join(path).display()));
     for action in [&["update"], action] {
         let mut apt = Command::new("apt-get");
         apt.args(["-qq", "-oDir::Etc::sourceparts=-", "-oAPT::Sandbox::User=root"]);

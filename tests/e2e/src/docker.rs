@@ -51,7 +51,7 @@ impl Docker {
     /// If the directory of the node is not writable.
     #[must_use]
     pub fn with(node: &Node, cli: Client, plugins: &[Client]) -> Option<Self> {
-        let names: Vec<String> = plugins.iter().map(|it| format!("-{it:?}")).collect();
+        let names: Vec<String> = plugins.iter().map(|plugin| format!("-{plugin:?}")).collect();
         let home = node.dir().join(format!("{cli:?}{}", names.concat()));
         let links = home.join(".docker/cli-plugins");
         fs::create_dir_all(&links).expect("the directory of the node is writable");
@@ -142,8 +142,8 @@ impl Docker {
     /// Like [`Self::sh`], for output that consists of JSON documents.
     pub fn json(&self, line: &str) -> Result<Vec<Value>> {
         let text = self.sh(line)?;
-        let documents = serde_json::Deserializer::from_str(&text).into_iter();
-        let documents: Result<_, _> = documents.collect();
+        let documents: Result<_, _> =
+            serde_json::Deserializer::from_str(&text).into_iter().collect();
         documents.with_context(|| format!("{line} printed {text:?}"))
     }
 
@@ -151,8 +151,10 @@ impl Docker {
         let output = command.output().with_context(|| what.to_owned())?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if !output.status.success() {
-            let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-            let (node, status) = (&self.namespace, output.status);
+            let stdout = text(&output.stdout);
+            let stderr = text(&output.stderr);
+            let node = &self.namespace;
+            let status = output.status;
             bail!("{what} on {node}: {status}\n{stdout}{stderr}");
         }
         Ok(text(&output.stdout))
@@ -182,7 +184,8 @@ pub fn unlisted_calls(log: &str) -> Vec<&str> {
         rows.any(|line| line.starts_with(&row) && !line.ends_with("| yes |"))
     };
     let lines = log.lines();
-    let calls = lines.filter_map(|line| line.split_once("unsupported call of a Docker client"));
-    let calls = calls.map(|(_, fields)| fields.split('"').nth(1).unwrap_or(fields));
+    let calls = lines
+        .filter_map(|line| line.split_once("unsupported call of a Docker client"))
+        .map(|(_, fields)| fields.split('"').nth(1).unwrap_or(fields));
     calls.filter(|call| !has_reason(call)).collect()
 }

@@ -17,8 +17,9 @@ const SCRIPT: &str = include_str!("dockerd.sh");
 
 /// Starts the engine with further options, and waits until it responds. Downloads it the first time.
 pub fn start(node: &Node, options: &[&str]) -> Result<()> {
-    let system = Client::Dockerd.install();
-    let system = system.context("failed to download Docker's engine from Debian unstable")?;
+    let system = Client::Dockerd
+        .install()
+        .context("failed to download Docker's engine from Debian unstable")?;
     let script = node.dir().join("dockerd.sh");
     std::fs::write(&script, SCRIPT)?;
     let text = |path: &Path| path.display().to_string();

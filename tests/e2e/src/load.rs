@@ -55,11 +55,13 @@ impl Load {
         let started = Instant::now();
         let mut clients = Vec::new();
         for number in 0..SHORT_CLIENTS {
-            let (shared, at) = (Arc::clone(&shared), at.to_vec());
+            let shared = Arc::clone(&shared);
+            let at = at.to_vec();
             clients.push(lab.stay_outside(move || short(&shared, &at, number, started)));
         }
         for at in at {
-            let (shared, at) = (Arc::clone(&shared), *at);
+            let shared = Arc::clone(&shared);
+            let at = *at;
             clients.push(lab.stay_outside(move || long(&shared, at, started)));
         }
         Self { shared, clients, started }

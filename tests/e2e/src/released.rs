@@ -45,7 +45,8 @@ pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
 /// Builds the programs in `work`, and puts them in its directory `programs`. Continues an interrupted
 /// build.
 fn build(work: &Path) -> Result<()> {
-    let (archive, programs) = (work.join("source.tar"), work.join("programs"));
+    let archive = work.join("source.tar");
+    let programs = work.join("programs");
     fs::create_dir_all(&programs)?;
     run(git().args(["archive", COMMIT.trim(), "-o"]).arg(&archive))?;
     run(Command::new("tar").arg("-xf").arg(&archive).current_dir(work))?;

@@ -85,7 +85,7 @@ impl Site {
 
     /// Waits until these nodes of the lab serve it.
     pub fn wait(&self, lab: &Lab, nodes: impl IntoIterator<Item = usize>) -> Result<()> {
-        for node in nodes.into_iter().map(|it| lab.node(it).address()) {
+        for node in nodes.into_iter().map(|index| lab.node(index).address()) {
             lab.outside(|| wait_for(&self.host, || self.get(node, "/", &[]).map(Ok)))?;
         }
         Ok(())

@@ -8,7 +8,9 @@ use archive::{Replaced, TarReader, Tree, extract};
 pub(crate) fn container_user(data: &[u8]) {
     let mut parts = data.splitn(3, |byte| *byte == 0);
     let mut next = || parts.next().unwrap_or_default();
-    let (user, passwd, group) = (next(), next(), next());
+    let user = next();
+    let passwd = next();
+    let group = next();
     runtime::fuzz::resolve_user(&String::from_utf8_lossy(user), passwd, group);
 }
 

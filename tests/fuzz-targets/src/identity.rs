@@ -42,7 +42,8 @@ fn root() -> &'static RootCa {
 pub(crate) fn csr(data: &[u8]) {
     let wrapped = pem::encode(&pem::Pem::new("CERTIFICATE REQUEST", data));
     for text in [&*String::from_utf8_lossy(data), &wrapped] {
-        let (validity, now) = (Duration::from_secs(3600), Timestamp::now());
+        let validity = Duration::from_secs(3600);
+        let now = Timestamp::now();
         let cluster_id = ClusterId::from_number(1);
         let node = Subject { cluster_id, role: NodeRole::Worker, node_id: NodeId::from_number(2) };
         let client = ClientSubject {

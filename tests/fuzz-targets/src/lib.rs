@@ -49,7 +49,9 @@ pub const TARGETS: &[(&str, Target)] = &[
 /// # Panics
 /// If the target does not exist or finds a defect.
 pub fn run(name: &str, data: &[u8]) {
-    let target = TARGETS.iter().find(|(known, _)| *known == name);
-    let (_, target) = target.unwrap_or_else(|| panic!("there is no target {name}"));
+    let (_, target) = TARGETS
+        .iter()
+        .find(|(known, _)| *known == name)
+        .unwrap_or_else(|| panic!("there is no target {name}"));
     target(data);
 }

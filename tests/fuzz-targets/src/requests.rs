@@ -74,7 +74,7 @@ fn service_spec(spec: Option<objects::ServiceSpec>) {
     let is_number = |spec: &ServiceSpec| {
         // NaN is not equal to itself.
         let updates = [&spec.update_config, &spec.rollback_config];
-        updates.iter().all(|it| !it.max_failure_ratio.is_nan())
+        updates.iter().all(|update| !update.max_failure_ratio.is_nan())
     };
     if is_number(&spec) {
         assert_eq!(again.as_ref(), Ok(&spec));

@@ -24,7 +24,9 @@ impl Browser {
     #[must_use]
     pub fn is_installed() -> bool {
         // On Ubuntu, the program is a script that starts a snap, which cannot see the files of a lab.
-        if std::fs::read_to_string("/usr/bin/chromedriver").is_ok_and(|it| it.contains("snap")) {
+        if std::fs::read_to_string("/usr/bin/chromedriver")
+            .is_ok_and(|script| script.contains("snap"))
+        {
             crate::skip("needs a Chromium that is not a snap");
             return false;
         }
@@ -89,9 +91,12 @@ impl Browser {
 
     /// Waits until an expression is true.
     pub fn wait(&self, condition: &str) -> Result<()> {
-        wait_for(condition, || match self.evaluate(&format!("!!({condition})"))? == true {
-            true => Ok(Ok(())),
-            false => self.text().map(Err),
+        wait_for(condition, || {
+            if self.evaluate(&format!("!!({condition})"))? == true {
+                Ok(Ok(()))
+            } else {
+                self.text().map(Err)
+            }
         })
     }
 
@@ -116,7 +121,7 @@ impl Browser {
                 self.call("element", &json!({"using": "css selector", "value": selector}))?;
             let id = element
                 .as_object()
-                .and_then(|it| it.values().next()?.as_str())
+                .and_then(|object| object.values().next()?.as_str())
                 .context("no element")?;
             self.call(&format!("element/{id}/{command}"), body).map(|_| Ok(()))
         })

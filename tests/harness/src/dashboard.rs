@@ -36,7 +36,8 @@ impl<'a> Dashboard<'a> {
 
     /// Opens the file that the command passes to the user's browser.
     fn start(lab: &Lab, browser: &'a Browser, variable: &str) -> Result<Self> {
-        let (home, program) = (lab.dir().display(), lab.programs().swarmctl.display());
+        let home = lab.dir().display();
+        let program = lab.programs().swarmctl.display();
         let dir = lab.dir().join(variable.replace('/', "-"));
         std::fs::create_dir(&dir)?;
         let line = format!(
@@ -45,12 +46,13 @@ impl<'a> Dashboard<'a> {
         let server = lab.outside(|| Server::start(&dir, "dashboard", &line))?;
         let url = wait_for("the dashboard", || {
             let output = server.output();
-            Ok(output.split_once("\nOpening").map(|it| it.0.to_owned()).ok_or(output))
+            Ok(output.split_once("\nOpening").map(|parts| parts.0.to_owned()).ok_or(output))
         })?;
-        let mut files = std::fs::read_dir(dir)?.flatten().map(|it| it.path().display().to_string());
+        let mut files =
+            std::fs::read_dir(dir)?.flatten().map(|entry| entry.path().display().to_string());
         browser.open(&format!(
             "file://{}",
-            files.find(|it| it.ends_with(".html")).context("no file")?
+            files.find(|file| file.ends_with(".html")).context("no file")?
         ))?;
         browser.wait(IS_LIVE)?;
         let base = browser.evaluate("document.baseURI")?.as_str().context("no address")?.to_owned();

@@ -113,12 +113,11 @@ impl Lab {
             Network::with_hub(hub, subnet)
         };
         let host = &options.host;
-        let private = host.second_interface;
-        let private = private.then(|| network("private", Subnet::PRIVATE));
-        let private = private.transpose()?;
+        let private =
+            host.second_interface.then(|| network("private", Subnet::PRIVATE)).transpose()?;
         let network = network("hub", Subnet::NODES)?;
-        let router = host.ipv6_autoconf;
-        let router = router.then(|| Router::start(network.hub(), BRIDGE, AUTOCONF_PREFIX));
+        let router =
+            host.ipv6_autoconf.then(|| Router::start(network.hub(), BRIDGE, AUTOCONF_PREFIX));
         let dir = options.parent_dir.join(&name);
         std::fs::create_dir_all(&dir).with_context(|| format!("making {}", dir.display()))?;
         Ok(Self { name, dir, options, nodes: Vec::new(), hubs, network, private, router })
@@ -157,7 +156,8 @@ impl Lab {
 
     /// Adds routes between the hub and the private network through this node.
     fn add_routes_between_networks(&self, private: &Network, node: &Node) -> Result<()> {
-        let (hub, private) = (self.network.hub(), private.hub());
+        let hub = self.network.hub();
+        let private = private.hub();
         Subnet::PRIVATE.route(hub, node.address())?;
         Subnet::NODES.route(private, node.private_address())?;
         if Path::new("/proc/sys/net/ipv6").exists() {
@@ -236,8 +236,7 @@ impl Lab {
 
     /// Adds addresses to the hub, one per client.
     pub fn more_outside_addresses(&self, count: u8) -> Result<Vec<IpAddr>> {
-        let first = (HUB - 1).checked_sub(count);
-        let first = first.context("more addresses than the network has")?;
+        let first = (HUB - 1).checked_sub(count).context("more addresses than the network has")?;
         (first..HUB - 1)
             .map(|number| {
                 let address = Subnet::NODES.address(number);
@@ -276,7 +275,8 @@ impl Lab {
 
     /// Joins a node to the swarm of the first one.
     pub fn join(&self, index: usize, role: &str) -> Result<()> {
-        let (first, node) = (&self.nodes[0], &self.nodes[index]);
+        let first = &self.nodes[0];
+        let node = &self.nodes[index];
         let token = first.ctl(&["join-token", "-q", role])?;
         let advertise = node.address().to_string();
         let remote = format!("{}:2377", first.address());

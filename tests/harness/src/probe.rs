@@ -83,8 +83,11 @@ impl Probe {
                 continue;
             };
             if desired == "Running" && current == "Running" {
-                let node = lab.nodes().iter().position(|one| one.name() == node);
-                let node = node.context("a task's node is one of the lab's")?;
+                let node = lab
+                    .nodes()
+                    .iter()
+                    .position(|one| one.name() == node)
+                    .context("a task's node is one of the lab's")?;
                 probes.push(Self::of_task(lab, node, task, name)?);
             } else if !["Complete", "Failed", "Shutdown", "Rejected", "Orphaned"].contains(&current)
             {
@@ -167,7 +170,8 @@ impl Probe {
         let list = self.ip(&["-o", "addr", "show", "scope", "global"])?;
         let lines = list.lines().map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
-            let (interface, address) = (words.get(1), words.get(3));
+            let interface = words.get(1);
+            let address = words.get(3);
             let (interface, address) = interface.zip(address).context("ip prints four words")?;
             let (address, prefix) = address.split_once('/').unwrap_or((address, "0"));
             Ok(((*interface).to_owned(), address.parse()?, prefix.parse()?))

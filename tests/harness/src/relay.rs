@@ -29,7 +29,8 @@ pub struct Relay {
 impl Lab {
     /// Delays the packets between all nodes, and drops some of them.
     pub fn relay(&self, round_trip: Duration, lost_percent: u64) -> Result<Relay> {
-        let ([hub, _], is_over) = (self.outside_addresses(), Arc::default());
+        let [hub, _] = self.outside_addresses();
+        let is_over = Arc::default();
         let mut link = self.outside(|| {
             std::fs::write("/proc/sys/net/ipv4/ip_forward", "0")?;
             // ETH_P_IP in network byte order.
@@ -38,7 +39,7 @@ impl Lab {
             Ok(Link {
                 input: rustix::net::socket(AddressFamily::PACKET, SocketType::DGRAM, ip)?,
                 output: rustix::net::socket(AddressFamily::INET, SocketType::RAW, raw)?,
-                nodes: self.nodes().iter().map(|it| it.address()).collect(),
+                nodes: self.nodes().iter().map(|node| node.address()).collect(),
                 delay: round_trip / 2,
                 lost_percent,
                 random: 1,
@@ -50,7 +51,7 @@ impl Lab {
         for node in self.nodes() {
             // Otherwise packets are only split when they leave the machine.
             node.net().ip("link set eth0 gso_max_segs 1")?;
-            for other in self.nodes().iter().filter(|it| it.name() != node.name()) {
+            for other in self.nodes().iter().filter(|other| other.name() != node.name()) {
                 let route = format!("route replace {} via {hub}", other.address());
                 node.net().ip(&route)?;
             }
@@ -84,12 +85,14 @@ impl Link {
         let mut buffer = vec![0; 1 << 16];
         while !self.is_over.load(Ordering::Relaxed) {
             let now = Instant::now();
-            for (_, to, packet) in under_way.drain(..under_way.partition_point(|it| it.0 <= now)) {
+            for (_, to, packet) in
+                under_way.drain(..under_way.partition_point(|packet| packet.0 <= now))
+            {
                 let to = SocketAddrV4::new(to, 0);
                 // One that is too large is lost, as on a real link.
                 let _ = rustix::net::sendto(&self.output, &packet, SendFlags::empty(), &to);
             }
-            let wait = under_way.front().map_or(IDLE_MAX, |it| it.0 - now);
+            let wait = under_way.front().map_or(IDLE_MAX, |packet| packet.0 - now);
             let mut ready = [PollFd::new(&self.input, PollFlags::IN)];
             if poll(&mut ready, Some(&wait.min(IDLE_MAX).try_into()?)).unwrap_or(0) == 0 {
                 continue;

@@ -28,8 +28,8 @@ pub fn archive(files: &[(&str, &str)]) -> Result<Vec<u8>> {
         header.set_size(0);
         archive.append_link(&mut header, format!("bin/{applet}"), "busybox")?;
     }
-    let system = [("etc/passwd", PASSWD), ("etc/group", GROUP)];
-    let system = system.map(|(path, text)| (path, text, 0, 0o644));
+    let system =
+        [("etc/passwd", PASSWD), ("etc/group", GROUP)].map(|(path, text)| (path, text, 0, 0o644));
     let further = files.iter().map(|(path, text)| (*path, *text, 999, 0o750));
     for (path, text, owner, mode) in system.into_iter().chain(further) {
         let mut header = tar::Header::new_gnu();

@@ -64,9 +64,10 @@ impl Capture {
         // ETH_P_ALL in network byte order.
         let all = std::num::NonZeroU32::new(u32::from(3_u16.to_be())).map(Protocol::from_raw);
         let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
-        let (family, kind) = (AddressFamily::PACKET, SocketType::RAW);
-        let socket = rustix::net::socket_with(family, kind, flags, all);
-        let socket = socket.context("opening a packet socket")?;
+        let family = AddressFamily::PACKET;
+        let kind = SocketType::RAW;
+        let socket = rustix::net::socket_with(family, kind, flags, all)
+            .context("opening a packet socket")?;
         rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER_BYTES)?;
         let shared =
             Arc::new(Shared { socket, frames: Mutex::default(), is_over: AtomicBool::new(false) });

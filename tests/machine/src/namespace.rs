@@ -30,8 +30,7 @@ impl Namespace {
             rustix::thread::unshare(UnshareFlags::NEWNET)?;
             Self::open("/proc/thread-self/ns/net")
         };
-        let created = std::thread::spawn(create).join();
-        let created = created.expect("the thread does not panic");
+        let created = std::thread::spawn(create).join().expect("the thread does not panic");
         let namespace = created.context("failed to create a network namespace")?;
         namespace.ip("link set lo up")?;
         Ok(namespace)

@@ -104,7 +104,7 @@ impl Exchange<'_> {
 
     fn referrers(&self) -> Response {
         let repository = self.data.content.existing(&self.request.repository);
-        let manifests = repository.into_iter().flat_map(|it| &it.manifests);
+        let manifests = repository.into_iter().flat_map(|repository| &repository.manifests);
         let referrers = manifests.filter_map(|(digest, (media_type, bytes))| {
             let document: Value = serde_json::from_slice(bytes).ok()?;
             let entry = json!({

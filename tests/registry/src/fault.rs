@@ -218,7 +218,8 @@ pub(crate) fn apply(
     if status != StatusCode::NO_CONTENT {
         headers.insert(CONTENT_LENGTH, bytes.len().into());
     }
-    let (mut end, mut bytes_per_second) = (End::Complete, None);
+    let mut end = End::Complete;
+    let mut bytes_per_second = None;
     for effect in effects {
         match effect {
             Effect::Cut(length) => (end, bytes) = (End::Cut, first(bytes, *length)),

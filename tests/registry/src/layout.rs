@@ -16,8 +16,8 @@ pub(crate) fn load(content: &mut Content, name: &str, path: &Path) -> Result<Dig
     let (repository, tag) = name.split_once(':').unwrap_or((name, "latest"));
     let files = if path.is_dir() { directory(path) } else { archive(path) };
     let files = files.with_context(|| format!("failed to read {}", path.display()))?;
-    let index = files.get("index.json");
-    let index = index.with_context(|| format!("{} has no index.json", path.display()))?;
+    let index =
+        files.get("index.json").with_context(|| format!("{} has no index.json", path.display()))?;
     let index: Value = serde_json::from_slice(index)?;
     let entries = index["manifests"].as_array();
     let mut first = None;

@@ -114,8 +114,8 @@ impl Tls {
         } else {
             config.with_no_client_auth()
         };
-        let key = PrivateKeyDer::from_pem_slice(self.identity.key.as_bytes());
-        let key = key.map_err(|error| invalid(&error))?;
+        let key = PrivateKeyDer::from_pem_slice(self.identity.key.as_bytes())
+            .map_err(|error| invalid(&error))?;
         let config = config.with_single_cert(certificates(&self.identity.certificate)?, key);
         Ok(Arc::new(config.map_err(|error| invalid(&error))?))
     }

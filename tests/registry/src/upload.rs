@@ -100,7 +100,8 @@ impl Exchange<'_> {
     }
 
     fn session(&self, status: StatusCode, id: &str, received: usize) -> Response {
-        let (origin, repository) = (self.origin(), &self.request.repository);
+        let origin = self.origin();
+        let repository = &self.request.repository;
         let location = format!("{origin}/v2/{repository}/blobs/uploads/{id}?state={received}");
         Response::new(status, "")
             .with(LOCATION, &location)

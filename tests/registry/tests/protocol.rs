@@ -105,7 +105,8 @@ async fn images_can_be_pushed() {
 
     let session = send(Method::POST, &uploads, &[], "").await.unwrap();
     assert_eq!(session.status, StatusCode::ACCEPTED);
-    let (first, range) = (session.header("location"), ("content-range", "0-3"));
+    let first = session.header("location");
+    let range = ("content-range", "0-3");
     let chunk = send(Method::PATCH, first, &[range], "0123").await.unwrap();
     assert_eq!(chunk.header("range"), "0-3");
     let outdated = send(Method::PATCH, first, &[], "4567").await.unwrap();
@@ -130,8 +131,7 @@ async fn images_can_be_pushed() {
     assert_eq!(created.await.unwrap().status, StatusCode::CREATED);
     assert_eq!(registry.manifest("new", "latest").unwrap().1, document.to_string());
     document["layers"][0]["digest"] = Digest::of(b"missing").to_string().into();
-    let refused = send(Method::PUT, &tag, &headers, document.to_string());
-    let refused = refused.await.unwrap().json();
+    let refused = send(Method::PUT, &tag, &headers, document.to_string()).await.unwrap().json();
     assert_eq!(refused["errors"][0]["code"], "MANIFEST_BLOB_UNKNOWN");
 }
 

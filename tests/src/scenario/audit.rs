@@ -106,23 +106,25 @@ impl Audit {
 
 /// An open trial stops no sound stable task, unless it lacks a restart or a new secret, its slot has another one or the service has too many.
 fn may_stop(state: &State, task: &Task) -> bool {
-    let Some(service) = state.service(task.service_id).filter(|it| it.open_trial().is_some())
+    let Some(service) =
+        state.service(task.service_id).filter(|service| service.open_trial().is_some())
     else {
         return true;
     };
     let is_stable =
         |task: &Task| service.side(task) == Side::Stable && task.desired_state < TaskState::Remove;
-    let stable = || state.tasks_of_service(service.id).filter(|it| is_stable(it));
-    let slots: BTreeSet<u64> = stable().map(|it| it.slot).collect();
+    let stable = || state.tasks_of_service(service.id).filter(|task| is_stable(task));
+    let slots: BTreeSet<u64> = stable().map(|task| task.slot).collect();
     let node = task.node_id.and_then(|id| state.node(id));
     !is_stable(task)
         || !task.is_runnable()
         || task.spec.is_behind(&service.stable_spec().task)
         || task.status.state != TaskState::Running
-        || node.is_none_or(|it| {
-            it.status.state == NodeState::Down || it.spec.availability == Availability::Drain
+        || node.is_none_or(|node| {
+            node.status.state == NodeState::Down || node.spec.availability == Availability::Drain
         })
-        || stable().any(|it| it.slot == task.slot && it.id != task.id && it.is_runnable())
+        || stable()
+            .any(|other| other.slot == task.slot && other.id != task.id && other.is_runnable())
         || Some(slots.len() as u64) > service.spec.mode.replicas()
 }
 

@@ -83,26 +83,29 @@ impl Planner for WithReports {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (Self(autoscaler, demands), state, now) = (self, context.state, context.now);
+        let Self(autoscaler, demands) = self;
+        let state = context.state;
+        let now = context.now;
         let reports = |task: &Task| {
             task.node_id
                 .and_then(|id| state.node(id))
-                .is_some_and(|it| it.status.state == NodeState::Ready)
+                .is_some_and(|node| node.status.state == NodeState::Ready)
         };
-        for service in state.services().filter(|it| it.scaling.is_some()) {
+        for service in state.services().filter(|service| service.scaling.is_some()) {
             let total = demands.0.lock().expect("no panic").get(&service.id).copied().unwrap_or(0);
             let share = u64::from(service.candidate_share().unwrap_or(0));
             for (side, percent) in [(Side::Stable, 100 - share), (Side::Candidate, share)] {
-                let tasks =
-                    state.tasks_of_service(service.id).filter(|it| service.side(it) == side);
-                let tasks: Vec<_> = tasks
-                    .filter(|it| it.is_runnable() && it.status.state == TaskState::Running)
+                let tasks: Vec<_> = state
+                    .tasks_of_service(service.id)
+                    .filter(|task| service.side(task) == side)
+                    .filter(|task| task.is_runnable() && task.status.state == TaskState::Running)
                     .collect();
-                let loads = tasks.iter().filter(|it| reports(it)).map(|task| TaskLoad {
+                let loads = tasks.iter().filter(|task| reports(task)).map(|task| TaskLoad {
                     task: task.id,
-                    nano_cpus: match now.since(task.status.applied_at) < busy_time(task) {
-                        true => BUSY_NANO_CPUS,
-                        false => total * percent / 100 / tasks.len() as u64,
+                    nano_cpus: if now.since(task.status.applied_at) < busy_time(task) {
+                        BUSY_NANO_CPUS
+                    } else {
+                        total * percent / 100 / tasks.len() as u64
                     },
                     received_at: now,
                 });

@@ -69,7 +69,8 @@ pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()
 }
 
 fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> anyhow::Result<()> {
-    let (restart, placement) = (&mut task.restart_policy, &mut task.placement);
+    let restart = &mut task.restart_policy;
+    let placement = &mut task.placement;
     let reserved = &mut task.resources.reservations;
     match flag {
         "--image" => task.container.image = value.into(),

@@ -112,9 +112,12 @@ pub(super) fn services(state: &State) -> String {
 
 /// The message of its update, its share, the reason for its replicas, and the problem of its moves.
 fn messages(service: &Service) -> String {
-    let update = service.update_status.iter().map(|it| shorten_ids(&it.message));
-    let share = service.trial.map(|it| format!("share {}", it.share));
-    let scaling = service.scaling.iter().flat_map(|it| [it.reason.clone(), it.problem.clone()]);
+    let update = service.update_status.iter().map(|status| shorten_ids(&status.message));
+    let share = service.trial.map(|trial| format!("share {}", trial.share));
+    let scaling = service
+        .scaling
+        .iter()
+        .flat_map(|scaling| [scaling.reason.clone(), scaling.problem.clone()]);
     let moving = service.rebalancing.is_active().then(|| "moving".to_owned());
     let all =
         update.chain(share).chain(scaling).chain(moving).chain([service.rebalancing.error.clone()]);

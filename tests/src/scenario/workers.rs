@@ -29,8 +29,9 @@ impl Behavior {
     pub fn of(spec: &TaskSpec) -> Self {
         let mut behavior = Self { port: 80, ..Self::default() };
         let variables = spec.container.env.iter();
-        let texts = variables.filter_map(|variable| variable.strip_prefix("DOES="));
-        let texts = texts.chain([&*spec.container.image]);
+        let texts = variables
+            .filter_map(|variable| variable.strip_prefix("DOES="))
+            .chain([&*spec.container.image]);
         for part in texts.flat_map(|text| text.split('+').skip(1)) {
             if let Some(port) = part.strip_prefix("port@") {
                 behavior.port = port.parse().expect("images of scenarios name ports");

@@ -305,8 +305,8 @@ impl World {
     pub fn remove_node(&mut self, id: NodeId) {
         let node = self.state.node(id).expect("only existing nodes are removed");
         let names = scheduler::needed_volumes(&self.state, node).into_iter();
-        let lost = names.map(|name| LostVolume { name, node: id, hostname: node.hostname() });
-        let lost: Vec<_> = lost.collect();
+        let lost: Vec<_> =
+            names.map(|name| LostVolume { name, node: id, hostname: node.hostname() }).collect();
         if !lost.is_empty() {
             self.edit_cluster(|cluster| cluster.lost_volumes.extend(lost));
         }
@@ -368,8 +368,8 @@ impl World {
         id: ServiceId,
         change: impl FnOnce(&Service, Timestamp) -> Option<Service>,
     ) -> bool {
-        let changed = self.state.service(id).and_then(|it| change(it, self.now));
-        changed.map(|it| self.must(vec![Action::Update(it.into())])).is_some()
+        let changed = self.state.service(id).and_then(|service| change(service, self.now));
+        changed.map(|service| self.must(vec![Action::Update(service.into())])).is_some()
     }
 
     /// Sets the work of a service, which the tasks that receive connections share.

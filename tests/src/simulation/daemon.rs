@@ -21,7 +21,7 @@ impl Simulation {
     /// # Panics
     /// If the manager has failed.
     pub async fn run_daemon(&mut self, index: usize) {
-        let Some(leader) = self.leader().and_then(|it| self.managers[it].manager()) else {
+        let Some(leader) = self.leader().and_then(|index| self.managers[index].manager()) else {
             return;
         };
         let state = leader.store().state();

@@ -74,7 +74,7 @@ impl Network {
     /// form another one. Open connections stall. An empty list ends the partition.
     pub fn partition(&self, groups: &[&[NodeId]]) {
         let groups = (1..).zip(groups);
-        let sides = groups.flat_map(|(side, nodes)| nodes.iter().map(move |it| (*it, side)));
+        let sides = groups.flat_map(|(side, nodes)| nodes.iter().map(move |node| (*node, side)));
         self.sides.send_replace(sides.collect());
     }
 
@@ -122,7 +122,7 @@ impl Port {
 
     /// The node, unless the machine has no certificate.
     pub(super) fn node_id(&self) -> Option<NodeId> {
-        self.identity.map(|it| it.node_id)
+        self.identity.map(|identity| identity.node_id)
     }
 
     /// Accepts connections of this node at `addr`.
@@ -139,8 +139,7 @@ impl Port {
 
     /// Turns the machine of this node on or off. Its gossip does not depend on its daemon.
     pub(super) fn set_power(&self, is_on: bool) {
-        let machines = self.network.machines.lock();
-        let mut machines = machines.unwrap_or_else(PoisonError::into_inner);
+        let mut machines = self.network.machines.lock().unwrap_or_else(PoisonError::into_inner);
         machines.extend(self.node_id().map(|node| (node, is_on)));
     }
 
@@ -262,9 +261,11 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
 #[boxed::future]
 impl raft::Dialer for Port {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
-        let (port, addr) = (self.clone(), addr.to_owned());
+        let port = self.clone();
+        let addr = addr.to_owned();
         let connect = tower::service_fn(move |_| {
-            let (port, addr) = (port.clone(), addr.clone());
+            let port = port.clone();
+            let addr = addr.clone();
             async move { port.connect(&addr).await.map(TokioIo::new) }
         });
         let endpoint = Endpoint::from_static("http://node")

@@ -34,7 +34,8 @@ impl Default for Quality {
 impl Quality {
     pub(super) fn set(&self, round_trip: Duration, loss: u64) {
         let mut settings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        (settings.round_trip, settings.loss) = (round_trip, loss);
+        settings.round_trip = round_trip;
+        settings.loss = loss;
     }
 
     /// Time until a packet arrives. Each loss doubles the time until the next attempt.
@@ -47,7 +48,8 @@ impl Quality {
             if settings.dice % 100 >= settings.loss || delay + pause >= DELAY_MAX {
                 return delay;
             }
-            (delay, pause) = (delay + pause, pause * 2);
+            delay = delay + pause;
+            pause = pause * 2;
         }
     }
 }

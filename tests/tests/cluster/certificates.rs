@@ -37,13 +37,17 @@ async fn rotated(machine: &Machine, previous: &str, count: usize) {
         let cluster = view(machine).await?;
         ensure!(cluster.root_rotation.is_none(), "the rotation is in progress");
         ensure!(cluster.trust_root_digest != previous, "the previous root CA is still in use");
-        let trusting = machine.nodes().await?.into_iter().filter(|node| {
-            let description = node.node.clone().unwrap_or_default().description;
-            let tls = description.and_then(|description| description.tls).unwrap_or_default();
-            tls.trust_root_digest == cluster.trust_root_digest
-                && tls.cert_issuer_public_key == cluster.issuer_public_key
-        });
-        let trusting = trusting.count();
+        let trusting = machine
+            .nodes()
+            .await?
+            .into_iter()
+            .filter(|node| {
+                let description = node.node.clone().unwrap_or_default().description;
+                let tls = description.and_then(|description| description.tls).unwrap_or_default();
+                tls.trust_root_digest == cluster.trust_root_digest
+                    && tls.cert_issuer_public_key == cluster.issuer_public_key
+            })
+            .count();
         ensure!(trusting == count, "{trusting} of {count} nodes trust the new root CA");
         Ok(())
     })
@@ -142,7 +146,7 @@ async fn certificate_renewal_interrupts_no_write() {
     }
     println!(
         "{writes} writes, renewals: {:?}",
-        renewals.values().map(|it| it.1).collect::<Vec<_>>()
+        renewals.values().map(|renewal| renewal.1).collect::<Vec<_>>()
     );
     cluster.shutdown().await;
 }

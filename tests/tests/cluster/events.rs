@@ -26,8 +26,9 @@ async fn record(
         since: u64::from(after.is_none()),
         ..WatchRequest::default()
     };
-    let batches = EventsClient::new(manager.clone()).watch_audit(request).await;
-    let (mut batches, mut events) = (batches.unwrap().into_inner(), vec![]);
+    let mut batches =
+        EventsClient::new(manager.clone()).watch_audit(request).await.unwrap().into_inner();
+    let mut events = vec![];
     while let Some(batch) = batches.message().await.unwrap() {
         assert_eq!(batch.missed, 0);
         for event in batch.events {
@@ -102,14 +103,14 @@ async fn managers_have_the_same_events_during_a_change_of_the_leader() {
     };
     let services: Vec<&str> =
         created(EventKind::Service).map(|event| event.attribute("name")).collect();
-    let expected: Vec<String> = (0..CHANGES).map(|it| format!("service{it}")).collect();
+    let expected: Vec<String> = (0..CHANGES).map(|number| format!("service{number}")).collect();
     assert_eq!(services, expected);
     let mut volumes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for event in created(EventKind::Volume) {
         let node = volumes.entry(event.node.as_ref().unwrap().as_str());
         node.or_default().push(&event.id);
     }
-    let expected: Vec<String> = (0..CHANGES).map(|it| format!("volume{it}")).collect();
+    let expected: Vec<String> = (0..CHANGES).map(|number| format!("volume{number}")).collect();
     assert_eq!(volumes.into_values().collect::<Vec<_>>(), vec![expected; 2]);
     let is_audited = |event: &&Event| {
         event.attribute("type") == "service"

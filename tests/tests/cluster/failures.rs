@@ -88,7 +88,7 @@ async fn tasks_of_stopped_node_are_rescheduled() {
     assert_eq!(off.len(), 2, "containers keep running without a daemon");
     eventually("the node to be down", async || {
         let nodes = cluster.machines[0].nodes().await?;
-        ensure!(nodes.iter().any(|it| state(it) == NodeState::Down), "all nodes are up");
+        ensure!(nodes.iter().any(|node| state(node) == NodeState::Down), "all nodes are up");
         Ok(())
     })
     .await

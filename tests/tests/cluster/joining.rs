@@ -18,7 +18,7 @@ async fn leaving() {
     eventually("the node that left to be down", async || {
         let nodes = machines[0].nodes().await?;
         let statuses = nodes.into_iter().filter_map(|view| view.node?.status);
-        let left = statuses.filter(|it| it.message == "node left the swarm").count();
+        let left = statuses.filter(|status| status.message == "node left the swarm").count();
         ensure!(left == 1, "the managers expect it to return");
         Ok(())
     })
@@ -33,7 +33,7 @@ async fn leaving() {
     cluster.running("web", 8).await.unwrap();
 
     // The remaining managers have quorum, because the leaving one was removed first.
-    let rest: Vec<_> = (0..3).filter(|it| *it != leader).collect();
+    let rest: Vec<_> = (0..3).filter(|index| *index != leader).collect();
     machines[rest[0]].daemon().unwrap().leave(true).await.unwrap();
     let last = &machines[rest[1]];
     eventually("the last manager to lead", async || {
@@ -57,7 +57,8 @@ async fn leaving() {
 async fn join_with_invalid_token_leaves_no_state() {
     let mut cluster = Cluster::new().managers(1).start().await.unwrap();
     let index = cluster.add_machine("late").await.unwrap();
-    let (manager, late) = (&cluster.machines[0], &cluster.machines[index]);
+    let manager = &cluster.machines[0];
+    let late = &cluster.machines[index];
     let remote = manager.advertise_addr().unwrap();
     let good = cluster.token(NodeRole::Worker).await.unwrap();
     let wrong_secret = format!("{}{}", &good[..good.len() - 25], "0".repeat(25));

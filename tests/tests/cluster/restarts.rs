@@ -9,7 +9,8 @@ async fn restarted_swarm_keeps_its_state() {
     cluster.running("web", 8).await.unwrap();
     let containers: Vec<_> =
         cluster.machines.iter().map(|machine| machine.executor.running()).collect();
-    let mut nodes: Vec<_> = cluster.machines.iter().map(|it| it.node_id().unwrap()).collect();
+    let mut nodes: Vec<_> =
+        cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect();
     for machine in &mut cluster.machines {
         machine.power_off().await;
     }
@@ -21,7 +22,8 @@ async fn restarted_swarm_keeps_its_state() {
     for (machine, before) in cluster.machines.iter().zip(containers) {
         assert_eq!(machine.executor.running(), before, "{}", machine.name);
     }
-    let mut after: Vec<_> = cluster.machines.iter().map(|it| it.node_id().unwrap()).collect();
+    let mut after: Vec<_> =
+        cluster.machines.iter().map(|machine| machine.node_id().unwrap()).collect();
     nodes.sort_unstable();
     after.sort_unstable();
     assert_eq!(nodes, after, "all nodes keep their IDs");
@@ -32,8 +34,8 @@ async fn restarted_swarm_keeps_its_state() {
 
 async fn is_ready(cluster: &Cluster, id: NodeId) -> anyhow::Result<bool> {
     let nodes = cluster.a_manager().await?.nodes().await?;
-    let mut ready = nodes.iter().filter(|it| state(it) == NodeState::Ready);
-    Ok(ready.any(|it| it.node.as_ref().is_some_and(|node| node.id == id.to_string())))
+    let mut ready = nodes.iter().filter(|node| state(node) == NodeState::Ready);
+    Ok(ready.any(|view| view.node.as_ref().is_some_and(|node| node.id == id.to_string())))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

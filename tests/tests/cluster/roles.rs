@@ -13,7 +13,8 @@ fn ensure_worker(machine: &Machine) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promotion_and_demotion_keep_tasks_running() {
     let cluster = Cluster::new().managers(3).workers(1).start().await.unwrap();
-    let (manager, worker) = (&cluster.machines[0], &cluster.machines[3]);
+    let manager = &cluster.machines[0];
+    let worker = &cluster.machines[3];
     let node = worker.node_id().unwrap();
     manager.create_service("web", 8).await.unwrap();
     cluster.running("web", 8).await.unwrap();
@@ -53,7 +54,8 @@ async fn promotion_and_demotion_keep_tasks_running() {
 async fn leader_can_be_demoted_unless_it_is_the_last_manager() {
     let cluster = Cluster::new().managers(2).start().await.unwrap();
     let leader = cluster.leader().await.unwrap();
-    let (demoted, other) = (&cluster.machines[leader], &cluster.machines[1 - leader]);
+    let demoted = &cluster.machines[leader];
+    let other = &cluster.machines[1 - leader];
     let node = demoted.node_id().unwrap();
     demoted.set_role(node, NodeRole::Worker).await.unwrap();
     eventually("the previous leader to be a worker", async || ensure_worker(demoted))
@@ -83,8 +85,8 @@ async fn manager_demoted_while_offline_returns_as_worker() {
     cluster.machines[other].set_role(node, NodeRole::Worker).await.unwrap();
     eventually("the group to continue without it", async || {
         let nodes = cluster.machines[other].nodes().await?;
-        let members = nodes.iter().filter_map(|it| it.node.as_ref()?.manager_status.as_ref());
-        let members = members.count();
+        let members =
+            nodes.iter().filter_map(|node| node.node.as_ref()?.manager_status.as_ref()).count();
         ensure!(members == 2, "{members} managers");
         Ok(())
     })

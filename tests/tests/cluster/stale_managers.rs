@@ -29,7 +29,7 @@ async fn status(
 
 /// Waits until the node reports this error, or has left the swarm.
 async fn error(machine: &Machine, text: &str) -> LocalNodeStatus {
-    let status = status(machine, |it| it.error.contains(text) || has_left(it));
+    let status = status(machine, |status| status.error.contains(text) || has_left(status));
     status.await
 }
 
@@ -159,6 +159,6 @@ async fn nodes_survive_a_manager_that_was_restored_from_an_old_copy() {
     cluster.machines[0].create_service("next", 2).await.unwrap();
     cluster.running("next", 2).await.unwrap();
     let running = cluster.machines[1].executor.running();
-    assert!(known.iter().all(|it| running.contains_key(it.0)), "{running:?}");
+    assert!(known.iter().all(|entry| running.contains_key(entry.0)), "{running:?}");
     cluster.shutdown().await;
 }

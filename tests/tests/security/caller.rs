@@ -38,7 +38,8 @@ pub(crate) async fn stranger(machine: &Machine) -> Channel {
 
 /// Requests a certificate with a join token, without a daemon.
 pub(crate) async fn try_join(machine: &Machine, token: &str) -> Result<Identity, Status> {
-    let (key, roots) = (PrivateKey::generate().unwrap(), roots(machine).await);
+    let key = PrivateKey::generate().unwrap();
+    let roots = roots(machine).await;
     let request = IssueNodeCertificateRequest {
         csr_pem: key.csr_pem().unwrap(),
         token: token.to_owned(),

@@ -67,7 +67,8 @@ async fn floods_do_not_interrupt_leader_or_writes() {
     }
     let made = Arc::<AtomicUsize>::default();
     for _ in 0..HANDSHAKERS {
-        let (roots, made) = (roots.clone(), made.clone());
+        let roots = roots.clone();
+        let made = made.clone();
         flood.spawn(async move {
             loop {
                 // Complete handshakes without a request.

@@ -60,8 +60,7 @@ async fn renewal_cannot_change_node_or_role() {
     let key = identity::PrivateKey::generate().unwrap();
     let request =
         IssueNodeCertificateRequest { csr_pem: key.csr_pem().unwrap(), ..Default::default() };
-    let issued = client.issue_node_certificate(request).await.unwrap();
-    let issued = issued.into_inner();
+    let issued = client.issue_node_certificate(request).await.unwrap().into_inner();
     assert_eq!(issued.node_id, identity.node_id().to_string());
     assert_eq!(issued.role(), objects::NodeRole::Worker);
     // An invalid token gives it no other role.
@@ -230,8 +229,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     let identity = join(&cluster, NodeRole::Worker).await;
     let mut broker = LogBrokerClient::new(as_node(&identity, machine).await);
     let (lines, messages) = mpsc::channel(16);
-    let orders = broker.publish(ReceiverStream::new(messages)).await.unwrap();
-    let mut orders = orders.into_inner();
+    let mut orders = broker.publish(ReceiverStream::new(messages)).await.unwrap().into_inner();
     // It has no subscription, so it guesses their IDs.
     for number in 0..32 {
         let forged = |task: &Task| logs::LogLine {

@@ -29,9 +29,9 @@ fn spec(name: &str, replicas: u64) -> ServiceSpec {
 
 /// The timeout factors that the running managers use, and that they have stored.
 fn factors(cluster: &Simulation) -> Vec<u32> {
-    let managers = cluster.managers.iter().filter_map(|it| it.manager());
+    let managers = cluster.managers.iter().filter_map(|manager| manager.manager());
     let factors = managers.map(Manager::status).flat_map(|status| {
-        let stored = status.state.cluster().map_or(0, |it| it.timeout_factor);
+        let stored = status.state.cluster().map_or(0, |cluster| cluster.timeout_factor);
         [status.raft.timeout_factor, stored.max(1)]
     });
     factors.collect()
@@ -71,7 +71,7 @@ async fn slow_and_lossy_links_keep_their_leader() {
         assert!(factors(&cluster).iter().all(is_enough), "{what}");
 
         cluster.network.set_quality(Duration::from_millis(2), 0);
-        let is_fast = |it: &Simulation| factors(it) == [1; 6];
+        let is_fast = |cluster: &Simulation| factors(cluster) == [1; 6];
         cluster.until("the timeouts are short again", is_fast).await;
         assert_eq!(manager(&cluster, leader).status().raft.term, term, "{what}");
     }
@@ -127,9 +127,9 @@ async fn new_leader_continues_with_a_large_state() {
     const REPLICAS: usize = 3_000;
     let mut cluster = Simulation::start(3, 0).await;
     let old = cluster.wait_for_leader().await;
-    let waiting = |it: &Simulation, index: usize| {
-        let state = manager(it, index).store().state();
-        let tasks = state.tasks().filter(|it| it.status.state == TaskState::Pending);
+    let waiting = |cluster: &Simulation, index: usize| {
+        let state = manager(cluster, index).store().state();
+        let tasks = state.tasks().filter(|task| task.status.state == TaskState::Pending);
         tasks.filter(|task| !task.status.err.is_empty()).count()
     };
     for name in ["a", "b", "c", "d"] {
@@ -137,11 +137,12 @@ async fn new_leader_continues_with_a_large_state() {
     }
     let term = manager(&cluster, old).status().raft.term;
     cluster.crash(old, Loss::Power);
-    let (start, api) = (Instant::now(), manager(&cluster, old + 1).api());
+    let start = Instant::now();
+    let api = manager(&cluster, old + 1).api();
     api.create_service(spec("after", 1)).await.unwrap();
     assert!(start.elapsed() < SECOND, "{:?}", start.elapsed());
     let new = cluster.wait_for_leader().await;
-    let is_planned = |it: &Simulation| waiting(it, new) == 4 * REPLICAS + 1;
+    let is_planned = |cluster: &Simulation| waiting(cluster, new) == 4 * REPLICAS + 1;
     cluster.until("all tasks are planned", is_planned).await;
     assert_eq!(manager(&cluster, new).status().raft.term, term + 1);
 }

@@ -39,15 +39,17 @@ async fn start(managers: usize) -> (Simulation, Containers) {
 
 async fn settle(cluster: &Simulation) {
     cluster
-        .until("all tasks run", |it| {
-            nodes(it).len() == REPLICAS && has_containers(it) && states(it) == [NodeState::Ready; 3]
+        .until("all tasks run", |cluster| {
+            nodes(cluster).len() == REPLICAS
+                && has_containers(cluster)
+                && states(cluster) == [NodeState::Ready; 3]
         })
         .await;
 }
 
 /// States of the workers according to the leader.
 fn states(cluster: &Simulation) -> Vec<NodeState> {
-    let leader = cluster.leader().and_then(|it| cluster.managers[it].manager());
+    let leader = cluster.leader().and_then(|index| cluster.managers[index].manager());
     let state = leader.map(|leader| leader.store().state());
     let node = |id| Some(state.as_ref()?.node(id)?.status.state);
     let workers = cluster.workers.iter();
@@ -74,7 +76,8 @@ async fn containers_survive_their_daemon() {
         ..Mount::default()
     };
     cluster.create_service_with("db", 3, vec![volume]).await;
-    let has_database = |it: &Simulation| it.running("db").len() == 3 && has_containers(it);
+    let has_database =
+        |cluster: &Simulation| cluster.running("db").len() == 3 && has_containers(cluster);
     cluster.until("the database runs", has_database).await;
     let running = containers(&cluster);
     for (seconds, state) in [
@@ -132,19 +135,19 @@ async fn only_long_separations_of_a_machine_replace_its_containers() {
     }
     cluster.network.partition(&[&[separated]]);
     cluster
-        .until("its tasks are replaced", |it| {
-            nodes(it).len() == REPLICAS && !nodes(it).contains(&separated)
+        .until("its tasks are replaced", |cluster| {
+            nodes(cluster).len() == REPLICAS && !nodes(cluster).contains(&separated)
         })
         .await;
     let all = containers(&cluster);
-    assert!(running.iter().all(|it| all.get(it.0) == Some(it.1)), "its containers run");
+    assert!(running.iter().all(|entry| all.get(entry.0) == Some(entry.1)), "its containers run");
     tokio::time::sleep(Duration::from_secs(50)).await;
     cluster.network.partition(&[]);
     // The surplus is stopped.
     settle(&cluster).await;
     let others = running.iter().filter(|((node, _), _)| *node != separated);
     let all = containers(&cluster);
-    assert!(others.into_iter().all(|it| all.get(it.0) == Some(it.1)));
+    assert!(others.into_iter().all(|entry| all.get(entry.0) == Some(entry.1)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,8 +158,10 @@ async fn failed_machines_lose_their_tasks_after_their_daemon() {
     let failed = cluster.workers[0].node_id;
     cluster.workers[0].crash();
     cluster
-        .until("its tasks are replaced", |it| {
-            nodes(it).len() == REPLICAS && !nodes(it).contains(&failed) && has_containers(it)
+        .until("its tasks are replaced", |cluster| {
+            nodes(cluster).len() == REPLICAS
+                && !nodes(cluster).contains(&failed)
+                && has_containers(cluster)
         })
         .await;
 }

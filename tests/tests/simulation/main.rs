@@ -21,8 +21,7 @@ fn nodes(cluster: &Simulation) -> Vec<NodeId> {
 /// Whether the containers on the machines are exactly those of the tasks that the managers consider
 /// running.
 fn has_containers(cluster: &Simulation) -> bool {
-    let tasks = ["web", "db"].map(|service| cluster.running(service));
-    let tasks = tasks.into_iter().flatten();
+    let tasks = ["web", "db"].map(|service| cluster.running(service)).into_iter().flatten();
     let expected: BTreeSet<_> = tasks.map(|task| (task.node_id, task.id)).collect();
     let machines = cluster.workers.iter().flat_map(|machine| {
         let containers = machine.executor.running().into_keys();
@@ -35,15 +34,19 @@ fn has_containers(cluster: &Simulation) -> bool {
 async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
     let mut cluster = Simulation::start(3, 5).await;
     cluster.create_service("web", 10).await;
-    cluster.until("all tasks run", |it| nodes(it).len() == 10 && has_containers(it)).await;
+    cluster
+        .until("all tasks run", |cluster| nodes(cluster).len() == 10 && has_containers(cluster))
+        .await;
     let used: BTreeSet<NodeId> = nodes(&cluster).into_iter().collect();
     assert_eq!(used.len(), 5, "tasks are spread over all workers");
 
     let first = cluster.workers[0].node_id;
     cluster.workers[0].crash();
     cluster
-        .until("the first worker's tasks are replaced", |it| {
-            nodes(it).len() == 10 && !nodes(it).contains(&first) && has_containers(it)
+        .until("the first worker's tasks are replaced", |cluster| {
+            nodes(cluster).len() == 10
+                && !nodes(cluster).contains(&first)
+                && has_containers(cluster)
         })
         .await;
 
@@ -55,18 +58,23 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
     let second = cluster.workers[1].node_id;
     cluster.workers[1].crash();
     cluster
-        .until("the second worker's tasks are replaced", |it| {
-            nodes(it).len() == 10 && !nodes(it).contains(&second) && has_containers(it)
+        .until("the second worker's tasks are replaced", |cluster| {
+            nodes(cluster).len() == 10
+                && !nodes(cluster).contains(&second)
+                && has_containers(cluster)
         })
         .await;
     let running = cluster.workers[2].executor.running();
-    assert!(kept.iter().all(|it| running.get(it.0) == Some(it.1)), "other tasks are not affected");
+    assert!(
+        kept.iter().all(|entry| running.get(entry.0) == Some(entry.1)),
+        "other tasks are not affected"
+    );
 
     cluster.restart(old).await;
     cluster
-        .until("the restarted manager has caught up", |it| {
+        .until("the restarted manager has caught up", |cluster| {
             let version = |index: usize| {
-                let manager = it.managers[index].manager();
+                let manager = cluster.managers[index].manager();
                 manager.map(|manager| manager.store().state().version())
             };
             version(old) == version(new)
@@ -78,7 +86,9 @@ async fn tasks_are_replaced_after_loss_of_worker_and_leader() {
 async fn restarted_worker_keeps_its_containers() {
     let mut cluster = Simulation::start(1, 2).await;
     cluster.create_service("web", 4).await;
-    cluster.until("all tasks run", |it| nodes(it).len() == 4 && has_containers(it)).await;
+    cluster
+        .until("all tasks run", |cluster| nodes(cluster).len() == 4 && has_containers(cluster))
+        .await;
     let before = cluster.workers[0].executor.running();
     let managers = cluster.addrs();
     cluster.workers[0].restart(managers);
@@ -86,14 +96,14 @@ async fn restarted_worker_keeps_its_containers() {
     let ended = *before.keys().next().unwrap();
     cluster.workers[0].executor.end(ended, 1);
     cluster
-        .until("the task is replaced", |it| {
-            let tasks = it.running("web");
-            tasks.len() == 4 && tasks.iter().all(|task| task.id != ended) && has_containers(it)
+        .until("the task is replaced", |cluster| {
+            let tasks = cluster.running("web");
+            tasks.len() == 4 && tasks.iter().all(|task| task.id != ended) && has_containers(cluster)
         })
         .await;
     let after = cluster.workers[0].executor.running();
-    let mut others = before.iter().filter(|it| *it.0 != ended);
-    assert!(others.all(|it| after.get(it.0) == Some(it.1)));
+    let mut others = before.iter().filter(|entry| *entry.0 != ended);
+    assert!(others.all(|entry| after.get(entry.0) == Some(entry.1)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,10 +113,12 @@ async fn separated_leader_is_replaced_and_follows_again() {
     let separated = cluster.managers[old].node_id;
     cluster.network.partition(&[&[separated]]);
     cluster
-        .until("the others elect a leader", |it| it.leader().is_some_and(|leader| leader != old))
+        .until("the others elect a leader", |cluster| {
+            cluster.leader().is_some_and(|leader| leader != old)
+        })
         .await;
     cluster.create_service("web", 2).await;
-    cluster.until("the tasks run", |it| nodes(it).len() == 2).await;
+    cluster.until("the tasks run", |cluster| nodes(cluster).len() == 2).await;
     let old = cluster.managers[old].manager().unwrap();
     assert!(old.store().state().service_by_name("web").is_none());
     cluster.network.partition(&[]);
@@ -121,21 +133,21 @@ async fn separated_leader_is_replaced_and_follows_again() {
 async fn status_contains_every_leader_loop() {
     let cluster = Simulation::start(1, 1).await;
     cluster.create_service("web", 1).await;
-    cluster.until("the task runs", |it| nodes(it).len() == 1).await;
+    cluster.until("the task runs", |cluster| nodes(cluster).len() == 1).await;
     let manager = cluster.managers[0].manager().unwrap();
-    let names = LOOPS.iter().map(|it| it.name);
-    assert!(manager.status().loops.iter().map(|it| it.name).eq(names));
+    let names = LOOPS.iter().map(|row| row.name);
+    assert!(manager.status().loops.iter().map(|status| status.name).eq(names));
     cluster
         .until("all loops have processed all changes", |_| {
             let loops = manager.status().loops;
-            let is_idle = |it: &manager::LoopStatus| {
-                it.last_run.is_some() && it.lag == 0 && it.queue_length == 0
+            let is_idle = |status: &manager::LoopStatus| {
+                status.last_run.is_some() && status.lag == 0 && status.queue_length == 0
             };
             loops.iter().all(is_idle)
         })
         .await;
     let errors: Vec<_> = manager.status().loops;
-    let errors: Vec<_> = errors.iter().filter_map(|it| it.last_error.as_ref()).collect();
+    let errors: Vec<_> = errors.iter().filter_map(|status| status.last_error.as_ref()).collect();
     assert!(errors.is_empty(), "{errors:?}");
 }
 

@@ -67,7 +67,7 @@ impl Sequence {
     async fn join(&mut self) {
         let leader = self.leader().await;
         let state = self.manager(leader).store().state();
-        let managers = state.nodes().filter(|it| it.spec.role == NodeRole::Manager);
+        let managers = state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
         if managers.count() < MANAGERS_MAX {
             self.cluster.start_manager().await;
         }
@@ -101,8 +101,11 @@ impl Sequence {
     }
 
     fn separate(&self) {
-        let nodes = self.separated.iter().map(|it| [self.cluster.managers[*it].node_id]);
-        let nodes: Vec<[NodeId; 1]> = nodes.collect();
+        let nodes: Vec<[NodeId; 1]> = self
+            .separated
+            .iter()
+            .map(|separated| [self.cluster.managers[*separated].node_id])
+            .collect();
         let groups: Vec<&[NodeId]> = nodes.iter().map(<[NodeId; 1]>::as_slice).collect();
         self.cluster.network.partition(&groups);
     }
@@ -122,27 +125,38 @@ impl Sequence {
     /// Machines whose managers run and can communicate.
     fn connected(&self) -> impl Iterator<Item = usize> {
         let machines = self.cluster.managers.iter().enumerate();
-        let running = machines.filter(|(_, it)| it.manager().is_some());
+        let running = machines.filter(|(_, machine)| machine.manager().is_some());
         running.map(|(index, _)| index).filter(|index| !self.separated.contains(index))
     }
 
     /// Whether the other managers are a quorum without this machine, at each step of the changes in
     /// progress: the remaining voters must outnumber all members that do not respond.
     fn is_expendable(&self, index: usize) -> bool {
-        let others = self.connected().filter(|it| *it != index);
-        let alive: BTreeSet<u64> = others.map(|it| self.manager(it).raft().member_id()).collect();
-        self.connected().all(|it| {
-            let manager = self.manager(it);
-            let (status, state) = (manager.raft().current_status(), manager.store().state());
-            let voters = status.members.iter().filter(|it| it.voter);
-            let voters: BTreeSet<u64> = voters.map(|it| it.id).collect();
-            let declared = |node: &Node| node.manager_status.as_ref().map(|it| it.raft_id);
-            let managers = state.nodes().filter(|it| it.spec.role == NodeRole::Manager);
-            let managers: BTreeSet<u64> = managers.filter_map(|it| declared(it)).collect();
-            let all = state.nodes().filter_map(|it| declared(it));
-            let all: BTreeSet<u64> = all.chain(voters.iter().copied()).collect();
-            let remaining = voters.intersection(&managers);
-            let remaining = remaining.filter(|it| alive.contains(it)).count();
+        let others = self.connected().filter(|other| *other != index);
+        let alive: BTreeSet<u64> =
+            others.map(|other| self.manager(other).raft().member_id()).collect();
+        self.connected().all(|other| {
+            let manager = self.manager(other);
+            let status = manager.raft().current_status();
+            let state = manager.store().state();
+            let voters: BTreeSet<u64> = status
+                .members
+                .iter()
+                .filter(|member| member.voter)
+                .map(|member| member.id)
+                .collect();
+            let declared = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
+            let managers: BTreeSet<u64> = state
+                .nodes()
+                .filter(|node| node.spec.role == NodeRole::Manager)
+                .filter_map(|node| declared(node))
+                .collect();
+            let all: BTreeSet<u64> = state
+                .nodes()
+                .filter_map(|node| declared(node))
+                .chain(voters.iter().copied())
+                .collect();
+            let remaining = voters.intersection(&managers).filter(|id| alive.contains(id)).count();
             // A joining manager knows no voters yet.
             voters.is_empty() || (!status.is_changing && remaining > all.difference(&alive).count())
         })
@@ -195,17 +209,23 @@ impl Sequence {
             self.run_daemons().await;
             let leader = self.leader().await;
             let manager = self.manager(leader);
-            let (status, state) = (manager.raft().current_status(), manager.store().state());
+            let status = manager.raft().current_status();
+            let state = manager.store().state();
             let voters: BTreeSet<(u64, bool)> =
-                status.members.iter().map(|it| (it.id, it.voter)).collect();
+                status.members.iter().map(|member| (member.id, member.voter)).collect();
             let member = |node: &Node| {
-                let machine = self.cluster.managers.iter().find(|it| it.node_id == node.id)?;
+                let machine =
+                    self.cluster.managers.iter().find(|manager| manager.node_id == node.id)?;
                 Some((machine.manager()?.raft().member_id(), true))
             };
-            let managers = || state.nodes().filter(|it| it.spec.role == NodeRole::Manager);
-            let running: BTreeSet<(u64, bool)> = managers().filter_map(|it| member(it)).collect();
-            let declared = state.nodes().filter_map(|it| it.manager_status.as_ref());
-            let declared: BTreeSet<(u64, bool)> = declared.map(|it| (it.raft_id, true)).collect();
+            let managers = || state.nodes().filter(|node| node.spec.role == NodeRole::Manager);
+            let running: BTreeSet<(u64, bool)> =
+                managers().filter_map(|manager| member(manager)).collect();
+            let declared: BTreeSet<(u64, bool)> = state
+                .nodes()
+                .filter_map(|node| node.manager_status.as_ref())
+                .map(|status| (status.raft_id, true))
+                .collect();
             if voters == running && voters == declared && managers().count() == voters.len() {
                 break;
             }
@@ -279,13 +299,14 @@ async fn all_managers_show_which_of_them_respond() {
     let leader = cluster.wait_for_leader().await;
     let failed = (leader + 1) % 5;
     let shown = |cluster: &Simulation| {
-        let managers = cluster.managers.iter().filter_map(|it| it.manager());
+        let managers = cluster.managers.iter().filter_map(|manager| manager.manager());
         let node = cluster.managers[failed].node_id;
-        let shown = managers.map(|it| it.api().get_node(node.as_str()).unwrap().reachable);
+        let shown =
+            managers.map(|manager| manager.api().get_node(node.as_str()).unwrap().reachable);
         shown.collect::<BTreeSet<_>>()
     };
     cluster.crash(failed, Loss::Process);
-    let is = |expected| move |it: &Simulation| shown(it) == BTreeSet::from([expected]);
+    let is = |expected| move |cluster: &Simulation| shown(cluster) == BTreeSet::from([expected]);
     cluster.until("it is unreachable", is(false)).await;
     cluster.restart(failed).await;
     cluster.until("it is reachable", is(true)).await;
@@ -299,9 +320,9 @@ async fn dead_manager_can_be_demoted_and_removed() {
     let id = cluster.managers[dead].node_id;
     cluster.crash(dead, Loss::Power);
     cluster
-        .until("the leader notices", |it| {
-            let status = it.managers[leader].manager().unwrap().status().raft;
-            status.members.iter().any(|it| !it.reachable)
+        .until("the leader notices", |cluster| {
+            let status = cluster.managers[leader].manager().unwrap().status().raft;
+            status.members.iter().any(|member| !member.reachable)
         })
         .await;
     let manager = cluster.managers[leader].manager().unwrap();
@@ -336,8 +357,8 @@ async fn promotion_and_immediate_demotion_leave_no_voter() {
         }
     }
     cluster
-        .until("the group has one member", |it| {
-            let manager = it.managers[0].manager().unwrap();
+        .until("the group has one member", |cluster| {
+            let manager = cluster.managers[0].manager().unwrap();
             let is_released = |node: &Node| node.manager_status.is_none();
             let state = manager.store().state();
             manager.raft().current_status().members.len() == 1

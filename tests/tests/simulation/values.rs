@@ -30,7 +30,8 @@ fn specs() -> Vec<(String, TaskSpec)> {
         });
     }
     for (name, _) in UlimitName::ALL {
-        let (soft, hard) = (1, -1);
+        let soft = 1;
+        let hard = -1;
         add(name, &|spec| {
             let name = name.into();
             spec.container.ulimits = vec![Ulimit { name, soft, hard }];

@@ -114,8 +114,8 @@ impl Cluster {
 
     /// The index of the leader's machine.
     pub(crate) fn leader(&self) -> Result<usize> {
-        let machine = self.machines.iter().find(|machine| machine.is_on());
-        let machine = machine.context("all machines are off")?;
+        let machine =
+            self.machines.iter().find(|machine| machine.is_on()).context("all machines are off")?;
         let list = "swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}' | grep Leader";
         let leader = machine.run(list)?;
         let name = leader.split_whitespace().next().unwrap_or_default();
@@ -130,8 +130,7 @@ impl Cluster {
             let state = machine.run(
                 "swarmctl node ls; swarmctl service ps web; journalctl --unit swarmd --lines 30 -o cat; \
                  journalctl --dmesg --lines 5 -o cat",
-            );
-            let state = state.unwrap_or_else(|error| format!("{error:#}"));
+            ).unwrap_or_else(|error| format!("{error:#}"));
             let _ = writeln!(text, "--- {} ---\n{state}", machine.name());
         }
         text

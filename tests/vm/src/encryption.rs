@@ -54,8 +54,8 @@ pub(crate) fn encrypted_network_uses_wireguard_of_the_kernel(cluster: &mut Clust
     let plaintext = capture.holding(TEXT);
     ensure!(plaintext == 0, "{plaintext} frames contain the page");
     let shown = first.run("swarmctl network inspect sealed | grep VNI")?;
-    let vni = shown.trim_matches(|c: char| !c.is_ascii_digit());
-    let vni: u32 = vni.parse().with_context(|| shown.clone())?;
+    let vni: u32 =
+        shown.trim_matches(|c: char| !c.is_ascii_digit()).parse().with_context(|| shown.clone())?;
     let vxlan = capture.senders(VXLAN_PORT, |datagram| datagram.vni() == Some(vni));
     ensure!(vxlan.is_empty(), "{vxlan:?} sent packets in plaintext");
     Ok(())

@@ -41,11 +41,13 @@ pub(crate) fn run(mut words: impl Iterator<Item = String>) -> Result<()> {
     let dir = file()?;
     let site = file()?;
     let (keep, selected): (Vec<_>, Vec<_>) = words.partition(|word| word == "--keep");
-    let hosts = select(&selected)?.into_iter().map(|(host, number)| {
-        let system = System::of_server(&dir, host.name, &host.server, number)?;
-        Ok(Prepared { host, number, system })
-    });
-    let hosts = hosts.collect::<Result<Vec<_>>>()?;
+    let hosts = select(&selected)?
+        .into_iter()
+        .map(|(host, number)| {
+            let system = System::of_server(&dir, host.name, &host.server, number)?;
+            Ok(Prepared { host, number, system })
+        })
+        .collect::<Result<Vec<_>>>()?;
     let machines = dir.join("machines");
     isolate(&machines)?;
     exit_on_signal()?;

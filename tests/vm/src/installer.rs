@@ -35,7 +35,8 @@ pub(crate) struct Fresh {
 impl Fresh {
     /// Serves a directory with HTTPS.
     pub(crate) fn serve(&self, site: &Path) -> Result<Server> {
-        let (site, keys) = (site.display(), self.system.dir().display());
+        let site = site.display();
+        let keys = self.system.dir().display();
         let line = format!(
             "cd '{site}' && openssl s_server -WWW -accept {SERVER}:443 \
              -cert '{keys}/server.crt' -key '{keys}/server.key'"

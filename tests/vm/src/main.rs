@@ -218,8 +218,7 @@ fn main() -> Result<()> {
         println!("The installer and Vagrant only run on {}", RELEASES[0].name);
         on_fresh.clear();
     }
-    let fresh = (!on_fresh.is_empty()).then(|| base.fresh(&[dir.join(WEB_IMAGE)]));
-    let fresh = fresh.transpose()?;
+    let fresh = (!on_fresh.is_empty()).then(|| base.fresh(&[dir.join(WEB_IMAGE)])).transpose()?;
     // Downloads need the network of the host.
     let needs_vagrant = on_fresh.iter().any(|test| test.name.starts_with("vagrant"));
     let hypervisor = needs_vagrant.then(|| hypervisor::download(dir));

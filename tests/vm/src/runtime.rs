@@ -25,8 +25,8 @@ pub(crate) fn runtime_isolates_and_limits_containers(cluster: &mut Cluster) -> R
 }
 
 pub(crate) fn runtime_passes_other_tests(cluster: &mut Cluster) -> Result<()> {
-    let others = SELECTION.into_iter().chain(OTHER_HOSTS);
-    let others: Vec<String> = others.map(|it| format!("--skip {it}")).collect();
+    let others: Vec<String> =
+        SELECTION.into_iter().chain(OTHER_HOSTS).map(|name| format!("--skip {name}")).collect();
     run(cluster, &others.join(" "))
 }
 
@@ -35,18 +35,21 @@ fn run(cluster: &Cluster, selection: &str) -> Result<()> {
     let machines = &cluster.machines;
     let program = format!("SWARM_BIN_DIR=/usr/bin /root/{PROGRAM}");
     let list = machines[0].run(&format!("{program} --list --format terse {selection}"))?;
-    let tests: Vec<&str> = list.lines().filter_map(|it| it.strip_suffix(": test")).collect();
+    let tests: Vec<&str> = list.lines().filter_map(|line| line.strip_suffix(": test")).collect();
     ensure!(tests.len() >= machines.len(), "{selection}: {tests:?}");
     std::thread::scope(|scope| {
-        let runs = machines.iter().enumerate().map(|(index, machine)| {
-            let part = tests.iter().skip(index).step_by(machines.len());
-            let part: Vec<&str> = part.copied().collect();
-            // Tests of devices need a block device and an I/O scheduler with weights.
-            let script =
-                format!("modprobe -a loop bfq && {program} --exact {} 2>&1", part.join(" "));
-            scope.spawn(move || machine.run_within(&script, TESTS_MAX))
-        });
-        let runs: Vec<_> = runs.collect();
+        let runs: Vec<_> = machines
+            .iter()
+            .enumerate()
+            .map(|(index, machine)| {
+                let part: Vec<&str> =
+                    tests.iter().skip(index).step_by(machines.len()).copied().collect();
+                // Tests of devices need a block device and an I/O scheduler with weights.
+                let script =
+                    format!("modprobe -a loop bfq && {program} --exact {} 2>&1", part.join(" "));
+                scope.spawn(move || machine.run_within(&script, TESTS_MAX))
+            })
+            .collect();
         let mut failures = String::new();
         for run in runs {
             match run.join().expect("a machine does not panic") {

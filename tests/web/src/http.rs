@@ -75,7 +75,8 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
 fn has_more(reader: &mut BufReader<TcpStream>, service: &Service) -> std::io::Result<bool> {
     use std::io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
-    let (mut waited, mut ending) = (Duration::ZERO, Duration::ZERO);
+    let mut waited = Duration::ZERO;
+    let mut ending = Duration::ZERO;
     reader.get_ref().set_read_timeout(Some(POLL_INTERVAL))?;
     while waited < CLIENT_TIMEOUT && ending < LAST_TIMEOUT {
         match reader.fill_buf() {
@@ -122,7 +123,8 @@ fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
 
 fn response(request: &Request, received: u64, from: SocketAddr, service: &Service) -> Response {
     let mut words = request.line.split(' ');
-    let (method, path) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
+    let method = words.next().unwrap_or("");
+    let path = words.next().unwrap_or("");
     let after = |prefix: &str| path.strip_prefix(prefix).and_then(|n| n.parse::<u64>().ok());
     let mut response =
         Response { status: "200 OK", body: String::new(), padding_bytes: 0, exit: None };
@@ -146,8 +148,8 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
         std::thread::sleep(Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
         response.body = greeting();
     } else if let Some(time_ms) = after("/busy/") {
-        let (start, time) =
-            (std::time::Instant::now(), Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
+        let start = std::time::Instant::now();
+        let time = Duration::from_millis(time_ms.min(SLOW_MS_MAX));
         while start.elapsed() < time {
             std::hint::spin_loop();
         }

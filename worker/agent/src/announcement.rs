@@ -70,7 +70,7 @@ impl Node for AnnouncementService {
         let managers = request.managers.into_iter();
         let new = Announcement {
             recovered_at: Timestamp(request.recovered_at),
-            managers: managers.map(|it| (it.raft_id, it.addr)).collect(),
+            managers: managers.map(|manager| (manager.raft_id, manager.addr)).collect(),
         };
         if *self.0.borrow() != new {
             tracing::info!(managers = ?new.managers.values(), "managers announced themselves");

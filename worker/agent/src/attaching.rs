@@ -96,7 +96,8 @@ mod tests {
 
     fn containers(count: u128) -> ConnectedContainers {
         let all = (1..=count).map(TaskId::from_number).map(|id| {
-            let (name, networks) = (String::new(), vec![]);
+            let name = String::new();
+            let networks = vec![];
             (id, ConnectedContainer { id, name, networks })
         });
         Some(Arc::new(all.collect()))

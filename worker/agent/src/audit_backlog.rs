@@ -89,8 +89,7 @@ impl Backlog {
             files::sync_dir(dir)?;
         }
         // The leader recognizes repeated events by their index, so indexes rise even if the clock does not.
-        let entry = Journal::starting_at(now).last().entry;
-        let entry = entry.max(stored.entry.saturating_add(1));
+        let entry = Journal::starting_at(now).last().entry.max(stored.entry.saturating_add(1));
         let mut backlog = Self::new(&Journal::after(EventIndex { entry, number: 0 }));
         backlog.dropped = stored.dropped;
         let events = stored.events.iter();
@@ -117,7 +116,8 @@ impl Backlog {
     pub(crate) fn forget(&mut self) {
         self.follower = self.journal.follow();
         self.events.clear();
-        (self.bytes, self.dropped) = (0, 0);
+        self.bytes = 0;
+        self.dropped = 0;
     }
 
     /// Copies the new audit events of the journal.
@@ -153,8 +153,7 @@ impl Backlog {
     /// The oldest events, up to an index.
     pub(crate) fn until(&mut self, last: EventIndex, count_max: usize) -> Vec<Event> {
         self.collect();
-        let events = self.events.iter().take(count_max);
-        let events = events.take_while(|(index, _)| *index <= last);
+        let events = self.events.iter().take(count_max).take_while(|(index, _)| *index <= last);
         events.filter_map(|(_, encoded)| decode_event(encoded).ok()).collect()
     }
 

@@ -115,7 +115,8 @@ impl NodeEvents {
     /// Saves unconfirmed audit events until `stopping`.
     pub async fn keep_saving(self, stopping: CancellationToken) {
         let mut news = self.journal().follow();
-        let (mut saved, mut has_failed) = (None, false);
+        let mut saved = None;
+        let mut has_failed = false;
         loop {
             let this = self.clone();
             let result = self.without_saving(blocking(move || this.save(saved))).await;
@@ -213,7 +214,8 @@ impl Outbox {
             return vec![];
         };
         // Missed events happened before the first one that remains.
-        let (before, time) = (first.index.previous(), first.time);
+        let before = first.index.previous();
+        let time = first.time;
         let displaced = self.backlog.lock().until(before, BACKLOG_BATCH_MAX);
         if !displaced.is_empty() {
             batch.missed = batch.missed.saturating_sub(displaced.len() as u64);

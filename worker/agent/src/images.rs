@@ -96,7 +96,7 @@ impl ImageSources for SessionSources {
     async fn trusted_keys(&self) -> Vec<TrustedKey> {
         let mut notices = self.notices.clone();
         let keys = match notices.wait_for(Option::is_some).await {
-            Ok(notice) => notice.as_ref().map(|it| it.trusted_keys.clone()),
+            Ok(notice) => notice.as_ref().map(|notice| notice.trusted_keys.clone()),
             Err(_) => None,
         };
         match keys {

@@ -75,7 +75,8 @@ mod tests {
     #[test]
     fn load_needs_two_readings_of_a_requested_task() {
         let [old, new, other] = [1, 2, 3].map(TaskId::from_number);
-        let (start, secs) = (Instant::now(), Duration::from_secs);
+        let start = Instant::now();
+        let secs = Duration::from_secs;
         let before = (start, [(old, secs(10)), (other, secs(0))].into());
         let after = (start + secs(4), [old, new, other].map(|task| (task, secs(11))).into());
         let report = report(&[old, new], &before, &after);

@@ -27,7 +27,8 @@ impl Managers {
             return;
         }
         // Known addresses keep their order.
-        let (old, new) = (self.addrs.iter().filter(|a| known(a)), addrs.iter());
+        let old = self.addrs.iter().filter(|a| known(a));
+        let new = addrs.iter();
         self.addrs = normalized(old.chain(new).cloned().collect::<Vec<_>>().into_iter());
     }
 

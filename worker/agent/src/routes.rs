@@ -45,8 +45,9 @@ pub(crate) async fn report_requests(
     networks: Arc<dyn NodeNetworks>,
     outgoing: mpsc::Sender<wire::AgentMessage>,
 ) -> Infallible {
-    while table.wait_for(|it| !counted(it).is_empty()).await.is_ok() {
-        let (mut start, mut before) = (Instant::now(), totals(networks.proxy_statistics().await));
+    while table.wait_for(|table| !counted(table).is_empty()).await.is_ok() {
+        let mut start = Instant::now();
+        let mut before = totals(networks.proxy_statistics().await);
         loop {
             let services = counted(&table.borrow());
             if services.is_empty() {
@@ -54,14 +55,17 @@ pub(crate) async fn report_requests(
             }
             // The requests of the next step go into the next report.
             drop(
-                tokio::time::timeout(REPORT_PERIOD, table.wait_for(|it| counted(it) != services))
-                    .await,
+                tokio::time::timeout(
+                    REPORT_PERIOD,
+                    table.wait_for(|table| counted(table) != services),
+                )
+                .await,
             );
             let after = totals(networks.proxy_statistics().await);
             if let (Some(before), Some(after)) = (&before, &after) {
                 let report = |(service, counted_since)| {
-                    let [before, after] =
-                        [before, after].map(|it| it.get(&service).copied().unwrap_or_default());
+                    let [before, after] = [before, after]
+                        .map(|counts| counts.get(&service).copied().unwrap_or_default());
                     let counts = after.zip(before, u64::saturating_sub);
                     (&RequestReport { service, counted_since, elapsed: start.elapsed(), counts })
                         .into()
@@ -73,26 +77,30 @@ pub(crate) async fn report_requests(
                     message: Some(agent_message::Message::Requests(reports)),
                 }));
             }
-            (start, before) = (Instant::now(), after);
+            start = Instant::now();
+            before = after;
         }
     }
     std::future::pending().await
 }
 
 fn counted(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
-    let has_proxy = table.settings.as_ref().is_some_and(|it| it.proxy.is_some());
+    let has_proxy = table.settings.as_ref().is_some_and(|settings| settings.proxy.is_some());
     let services = table.services.values().take_while(|_| has_proxy);
-    services.filter_map(|it| Some((it.service, it.routing.counted_since?))).collect()
+    services.filter_map(|service| Some((service.service, service.routing.counted_since?))).collect()
 }
 
 /// `None` if the proxy has failed to answer, because its next totals would then count as new requests.
 fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, RequestCounts>> {
     let mut totals: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
-    for route in statistics.filter(|it| it.is_up || !it.routes.is_empty())?.routes {
+    for route in
+        statistics.filter(|statistics| statistics.is_up || !statistics.routes.is_empty())?.routes
+    {
         let sum = totals.entry(route.service).or_default();
-        let (all, errors) = match route.is_candidate {
-            true => (&mut sum.candidate, &mut sum.candidate_errors),
-            false => (&mut sum.stable, &mut sum.stable_errors),
+        let (all, errors) = if route.is_candidate {
+            (&mut sum.candidate, &mut sum.candidate_errors)
+        } else {
+            (&mut sum.stable, &mut sum.stable_errors)
         };
         *all = route.responses.into_iter().fold(*all, u64::saturating_add);
         *errors = errors.saturating_add(route.responses[4]).saturating_add(route.other_errors);

@@ -277,8 +277,11 @@ impl Session<'_> {
                 self.context.events.acknowledge(ack.sequence);
             }
             Some(manager_message::Message::ContainersAttached(attached)) => {
-                let attached = attached.containers.into_iter();
-                let attached = attached.filter_map(|it| it.try_into().ok()).collect();
+                let attached = attached
+                    .containers
+                    .into_iter()
+                    .filter_map(|container| container.try_into().ok())
+                    .collect();
                 if let Some(containers) = self.attaching.respond() {
                     self.context.networks.set_attachments(&containers, attached);
                 }
@@ -331,7 +334,8 @@ impl Session<'_> {
             return;
         }
         let context = &self.context;
-        let (executor, networks) = (context.executor.clone(), context.networks.clone());
+        let executor = context.executor.clone();
+        let networks = context.networks.clone();
         let system = context.system.clone();
         let host = order.host.clone().map(HostCheckOrder::try_from);
         let mut response = wire::NetworksChecked {
@@ -374,7 +378,7 @@ impl Session<'_> {
         self.context.executor.set_local_keys(keys.cloned().collect());
         self.context.managers.replace(&notice.managers);
         let description = notice.node.description.as_ref();
-        let known_keys = description.map(|it| it.network.wireguard_keys.clone());
+        let known_keys = description.map(|description| description.network.wireguard_keys.clone());
         self.context.networks.set_known_keys(known_keys.unwrap_or_default());
         self.context.notices.send_replace(Some(notice));
     }

@@ -84,8 +84,7 @@ pub fn recorded_task(files: &Files, id: TaskId) -> Option<Task> {
 }
 
 fn read(files: &Files, name: &str) -> Result<Record, String> {
-    let bytes = files.read(name).map_err(|e| e.to_string())?;
-    let bytes = bytes.ok_or("it was removed")?;
+    let bytes = files.read(name).map_err(|e| e.to_string())?.ok_or("it was removed")?;
     let record = wire::TaskRecord::decode(bytes.as_slice()).map_err(|e| e.to_string())?;
     let task = record.task.ok_or("it contains no task")?;
     let task = Task::try_from(task).map_err(|e| e.to_string())?;

@@ -122,7 +122,8 @@ impl TaskRunner {
 
     /// Executes the next step. Returns `None` if the desired state interrupts it.
     async fn step(&mut self) -> Option<Outcome> {
-        let (shared, controller) = (self.shared.clone(), self.controller.clone());
+        let shared = self.shared.clone();
+        let controller = self.controller.clone();
         let task = self.task.clone();
         let mut interrupted = pin!(interrupted(self.wanted.clone(), &task));
         let mut step = pin!(traced_step(&shared, &task, &*controller, self.trace));
@@ -176,9 +177,10 @@ impl TaskRunner {
             tracing::info!(task = %self.task.id, %state, err, "task state changed");
         }
         // A container can run although its program does not listen on a port.
-        let err = match err.is_empty() && state == TaskState::Running {
-            true => self.problem.borrow_and_update().clone(),
-            false => err,
+        let err = if err.is_empty() && state == TaskState::Running {
+            self.problem.borrow_and_update().clone()
+        } else {
+            err
         };
         self.report(state, message.to_owned(), err);
         // A restarted agent determines earlier states on its own. Requests to containers need the later
@@ -191,9 +193,10 @@ impl TaskRunner {
     /// Reports a problem without a change of state. It is empty if the last one is over.
     fn report_problem(&mut self, err: String) {
         if self.task.status.err != err {
-            match err.is_empty() {
-                true => tracing::info!(task = %self.task.id, "problem of task is solved"),
-                false => tracing::warn!(task = %self.task.id, err, "task has a problem"),
+            if err.is_empty() {
+                tracing::info!(task = %self.task.id, "problem of task is solved")
+            } else {
+                tracing::warn!(task = %self.task.id, err, "task has a problem")
             }
             let status = self.task.status.clone();
             self.report(status.state, status.message, err);

@@ -101,8 +101,8 @@ impl Tasks {
     /// purpose.
     pub(crate) fn are_newer_than(&self, version: u64, recovered_at: Timestamp) -> bool {
         let entries = self.shared.entries();
-        let mut assigned = entries.values().map(|it| it.wanted.borrow().task.meta);
-        let is_newer = |it: Meta| it.version.index > version && it.updated_at >= recovered_at;
+        let mut assigned = entries.values().map(|entry| entry.wanted.borrow().task.meta);
+        let is_newer = |meta: Meta| meta.version.index > version && meta.updated_at >= recovered_at;
         version > 0 && assigned.any(is_newer)
     }
 
@@ -130,9 +130,10 @@ impl Tasks {
             }
         }
         let updates = changes.updates.into_iter();
-        let new = updates.filter_map(|task| self.update(task, changes.is_complete));
-        let new = new.map(|task| Record { task, is_withdrawn: false });
-        let new: Vec<Record> = new.collect();
+        let new: Vec<Record> = updates
+            .filter_map(|task| self.update(task, changes.is_complete))
+            .map(|task| Record { task, is_withdrawn: false })
+            .collect();
         if new.is_empty() {
             return;
         }
@@ -176,7 +177,8 @@ impl Tasks {
             watch::channel(DesiredTask { task: task.clone(), is_withdrawn: record.is_withdrawn });
         let entry = Entry { wanted, observed: observe, controller: controller.clone() };
         self.shared.entries().insert(id, entry);
-        let (shared, stopping) = (self.shared.clone(), self.runners.stopping());
+        let shared = self.shared.clone();
+        let stopping = self.runners.stopping();
         let running = async move {
             let run = || TaskRunner::new(&shared, &controller, &want, &observed, trace).run();
             // The next runner resumes from the observed state and the existing resources.
@@ -200,7 +202,8 @@ impl Tasks {
                 || selector.services.contains(&task.service_id)
                 || selector.nodes.contains(&own)
             {
-                let (observed, controller) = (entry.observed.clone(), entry.controller.clone());
+                let observed = entry.observed.clone();
+                let controller = entry.controller.clone();
                 sources.push(LogSource { task, observed, controller });
             }
         }

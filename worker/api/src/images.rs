@@ -79,7 +79,8 @@ impl Images {
     pub async fn list(&self) -> Result<ImageList, Error> {
         let in_use = self.in_use.clone();
         self.with_store(move |store| {
-            let (used, kept) = (in_use(), store.kept()?);
+            let used = in_use();
+            let kept = store.kept()?;
             let (disk_bytes, reclaimable_bytes) =
                 store.disk_usage(&|id| used.contains_key(id) || kept.contains(id));
             let images = store.list().into_iter().map(|image| ListedImage {
@@ -122,8 +123,13 @@ impl Images {
 
     /// All names of a repository on this machine, sorted.
     pub fn names_in(&self, repository: &Reference) -> Vec<Reference> {
-        let names = self.store.list().into_iter().flat_map(|image| image.names);
-        let mut names: Vec<_> = names.filter(|name| name.is_same_repository(repository)).collect();
+        let mut names: Vec<_> = self
+            .store
+            .list()
+            .into_iter()
+            .flat_map(|image| image.names)
+            .filter(|name| name.is_same_repository(repository))
+            .collect();
         names.sort();
         names
     }
@@ -147,7 +153,8 @@ impl Images {
 
     /// Removes a name of an image, and the image with its last name.
     pub async fn remove(&self, key: String, force: bool) -> Result<Removed, Error> {
-        let (store, in_use) = (self.store.clone(), self.in_use.clone());
+        let store = self.store.clone();
+        let in_use = self.in_use.clone();
         let removing = blocking(move || {
             let used = in_use();
             let removed = store.remove(&key, force, &|id| used.contains_key(id));
@@ -184,7 +191,8 @@ impl Images {
     ) -> Result<(Removed, u64), Error> {
         let in_use = self.in_use.clone();
         let pruned = self.with_store(move |store| {
-            let (used, kept) = (in_use(), store.kept()?);
+            let used = in_use();
+            let kept = store.kept()?;
             store.prune(all, &|id| used.contains_key(id) || kept.contains(id) || !is_selected(id))
         });
         pruned.await

@@ -36,8 +36,7 @@ impl Plugins {
     }
 
     pub fn get(&self, key: &str) -> Result<Plugin, Error> {
-        let plugins = self.plugins();
-        let plugins = plugins.map_err(|_| plugin::Error::Unknown(key.to_owned()))?;
+        let plugins = self.plugins().map_err(|_| plugin::Error::Unknown(key.to_owned()))?;
         Ok(plugins.get(key)?)
     }
 

@@ -29,8 +29,8 @@ pub(crate) fn assemble(
     let images = resources.images();
     let new = plan.history.iter().filter(|entry| entry.step.is_some()).count();
     let (base, new) = solved.layers.split_at(solved.layers.len() - new);
-    let squashed = (request.squashes && new.len() > 1).then(|| squash(resources, new));
-    let squashed = squashed.transpose()?;
+    let squashed =
+        (request.squashes && new.len() > 1).then(|| squash(resources, new)).transpose()?;
     if let Some(squashed) = &squashed {
         image.layers = digests(base);
         image.layers.push(squashed.digest());

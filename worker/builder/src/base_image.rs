@@ -23,8 +23,10 @@ pub(crate) async fn find(
     job: &Job<'_>,
     image: &ImageRequest,
 ) -> Result<(ImageParts, Vec<LayerPin>), Error> {
-    let name = image.name.parse::<Reference>();
-    let name = name.map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
+    let name = image
+        .name
+        .parse::<Reference>()
+        .map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
     if let Some(built) = job.request.images.get(&image.name) {
         let best = built.iter().max_by_key(|built| platform.fit(&built.parts.platform));
@@ -72,7 +74,8 @@ pub(crate) async fn find(
 
 /// Downloads an image. That of another platform gets no name, so that no container of this node uses it.
 async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Pulled, Error> {
-    let (puller, own) = (&job.resources.puller, Platform::current());
+    let puller = &job.resources.puller;
+    let own = Platform::current();
     if !own.can_run(platform) || !platform.can_run(&own) {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }

@@ -121,7 +121,9 @@ async fn build_platforms(
     client: &dyn Client,
     request: BuildRequest,
 ) -> Result<Built, Error> {
-    let (mut others, mut results, mut position) = (Vec::new(), Vec::new(), 0);
+    let mut others = Vec::new();
+    let mut results = Vec::new();
+    let mut position = 0;
     if !request.other_platforms.is_empty() && !request.only_checks {
         if request.context == ContextSource::Archive {
             let problem = "an archive as the context needs a single platform: unpack it";
@@ -168,7 +170,8 @@ async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Res
     }
     let solved = Solver::new(&job, &plan, inputs).run().await?;
     let image = assemble::parts(&plan, &images, &solved, epoch, job.request.platform.clone());
-    let (resources, request) = (Arc::clone(job.resources), job.request);
+    let resources = Arc::clone(job.resources);
+    let request = job.request;
     for (key, result) in &solved.results {
         if !request.omits_other_stages || image.layers.contains(&result.layer.digest()) {
             results.push((*key, result.clone()));
@@ -215,7 +218,8 @@ async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<()
         };
         for mount in &run.mounts {
             if mount.kind == MountKind::Cache {
-                let (resources, mount) = (Arc::clone(resources), mount.clone());
+                let resources = Arc::clone(resources);
+                let mount = mount.clone();
                 blocking(move || resources.caches.remove(&mount)).await?;
             }
         }

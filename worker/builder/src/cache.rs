@@ -125,15 +125,17 @@ impl StepCache {
     /// Writes the results to disk. Blocks.
     pub(crate) fn save(&self) -> Result<(), Error> {
         let steps = lock(&self.steps);
-        let records = steps.iter().map(|(key, step)| {
-            let record = Record {
-                layer: step.result.layer.digest(),
-                created: step.result.created,
-                used: step.used,
-            };
-            (*key, record)
-        });
-        let records: BTreeMap<Digest, Record> = records.collect();
+        let records: BTreeMap<Digest, Record> = steps
+            .iter()
+            .map(|(key, step)| {
+                let record = Record {
+                    layer: step.result.layer.digest(),
+                    created: step.result.created,
+                    used: step.used,
+                };
+                (*key, record)
+            })
+            .collect();
         drop(steps);
         let text = serde_json::to_vec(&records).expect("digests and numbers become JSON");
         // After a crash of the machine, the layers are lost as well.

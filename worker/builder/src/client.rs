@@ -126,9 +126,13 @@ impl FileReader {
 impl io::Read for FileReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() && !self.is_complete {
-            let chunk = self.chunks.blocking_recv().ok_or(io::ErrorKind::ConnectionAborted)?;
-            let chunk = chunk.map_err(io::Error::other)?;
-            (self.rest, self.is_complete) = (chunk.data, chunk.is_last);
+            let chunk = self
+                .chunks
+                .blocking_recv()
+                .ok_or(io::ErrorKind::ConnectionAborted)?
+                .map_err(io::Error::other)?;
+            self.rest = chunk.data;
+            self.is_complete = chunk.is_last;
         }
         let length = self.rest.len().min(into.len());
         into[..length].copy_from_slice(&self.rest.split_to(length));

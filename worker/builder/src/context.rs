@@ -46,21 +46,21 @@ impl Context {
 
 /// The paths and patterns that a plan reads in a context; `None` if it can be any file.
 pub(crate) fn needed(plan: &Plan, name: &str) -> Option<Vec<String>> {
-    let is_it = |source: &Source| matches!(source, Source::Context(it) if it == name);
-    if is_it(&plan.result) {
+    let is_named = |source: &Source| matches!(source, Source::Context(context) if context == name);
+    if is_named(&plan.result) {
         return None;
     }
     let mut paths: Vec<&String> = Vec::new();
     for step in &plan.steps {
         match &step.operation {
-            _ if is_it(&step.base) => return None,
+            _ if is_named(&step.base) => return None,
             Operation::Copy(copies) => {
-                let copies = copies.iter().filter(|copy| is_it(&copy.from));
+                let copies = copies.iter().filter(|copy| is_named(&copy.from));
                 paths.extend(copies.flat_map(|copy| &copy.sources));
             }
             Operation::Run(run) => {
                 let mounts =
-                    run.mounts.iter().filter(|mount| mount.from.as_ref().is_some_and(is_it));
+                    run.mounts.iter().filter(|mount| mount.from.as_ref().is_some_and(is_named));
                 paths.extend(mounts.map(|mount| &mount.path));
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
@@ -86,7 +86,8 @@ pub(crate) async fn receive(
     let listing = client.list_paths(name, paths).await.map_err(Error::Client)?;
     sync::check(&listing).map_err(Error::Refused)?;
     sync::check_unlisted(&listing, paths).map_err(Error::Refused)?;
-    let (directory, listing) = (directory.to_owned(), Arc::new(listing));
+    let directory = directory.to_owned();
+    let listing = Arc::new(listing);
     let listed = Arc::clone(&listing);
     let (slot, changes) = blocking(move || begin(&directory, &listed)).await?;
     let is_file = |number: &u32| {
@@ -163,7 +164,8 @@ impl Slot {
         changes: &Changes,
         chunks: Option<mpsc::Receiver<Result<FileChunk, String>>>,
     ) -> Result<Context, Error> {
-        let (files, index) = (self.directory.join(FILES), self.directory.join(INDEX));
+        let files = self.directory.join(FILES);
+        let index = self.directory.join(INDEX);
         let failed = |error| Error::file("change the copy of the context in", &files, error);
         let mut directory = std::fs::DirBuilder::new();
         directory.recursive(true).mode(0o755).create(&files).map_err(failed)?;
@@ -249,11 +251,13 @@ impl Slot {
 
 /// Digest of everything in a copy.
 fn identity(copy: &Copy) -> Digest {
-    let content = copy.values().map(|copied| {
-        let file = &copied.file;
-        (&file.path, &file.kind, file.mode, copied.digest)
-    });
-    let content: Vec<_> = content.collect();
+    let content: Vec<_> = copy
+        .values()
+        .map(|copied| {
+            let file = &copied.file;
+            (&file.path, &file.kind, file.mode, copied.digest)
+        })
+        .collect();
     let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
     // Without hard links, it stays that of stored keys.
     for (name, first) in sync::links(copy) {
@@ -277,8 +281,7 @@ fn receive_file(
     let mut file = File::create_new(path).map_err(failed)?;
     let mut hasher = Hasher::default();
     loop {
-        let chunk = chunks.blocking_recv().ok_or_else(missing)?;
-        let chunk = chunk.map_err(Error::Client)?;
+        let chunk = chunks.blocking_recv().ok_or_else(missing)?.map_err(Error::Client)?;
         if chunk.file != number {
             return Err(Error::Client("it sent the files in another order".to_owned()));
         }

@@ -148,8 +148,9 @@ impl<'a> Copier<'a> {
     ) -> Result<Self, Error> {
         let mode = (!mode.is_empty()).then(|| FileMode::parse(mode)).transpose();
         let failed = |error| Error::file("open", Path::new("/"), error);
-        let root = target.open("", OFlags::RDONLY | OFlags::DIRECTORY);
-        let root = root.map_err(|errno| failed(errno.into()))?;
+        let root = target
+            .open("", OFlags::RDONLY | OFlags::DIRECTORY)
+            .map_err(|errno| failed(errno.into()))?;
         let what = "the image";
         Ok(Self {
             tree: Tree::at(
@@ -205,17 +206,23 @@ impl<'a> Copier<'a> {
         is_directory: bool,
         destination: &str,
     ) -> Result<String, Error> {
-        let own = one.path.split('/').skip(one.hidden_parents).last();
-        let own = own.filter(|name| is_directory && !name.is_empty());
-        let own = own.map(|name| (one.path.as_str(), name));
+        let own = one
+            .path
+            .split('/')
+            .skip(one.hidden_parents)
+            .last()
+            .filter(|name| is_directory && !name.is_empty())
+            .map(|name| (one.path.as_str(), name));
         let mut path = destination.to_owned();
         for (parent, name) in one.kept_parents().chain(own) {
             self.directory(&path)?;
             path = format!("{path}/{name}");
             if self.target.open(&path, OFlags::PATH).is_err() {
-                let node = source.open(parent, OFlags::PATH).map_err(io::Error::from);
-                let node = node.and_then(Node::new);
-                let node = node.map_err(|error| Error::file("read", parent.as_ref(), error))?;
+                let node = source
+                    .open(parent, OFlags::PATH)
+                    .map_err(io::Error::from)
+                    .and_then(Node::new)
+                    .map_err(|error| Error::file("read", parent.as_ref(), error))?;
                 let place = self.place(&path)?;
                 self.entry(&node.into(), place.as_bytes())?;
             }
@@ -241,15 +248,19 @@ impl<'a> Copier<'a> {
     fn place(&self, path: &str) -> Result<String, Error> {
         let mut path = path.to_owned();
         for _ in 0..40 {
-            let link = self.target.open(&path, OFlags::PATH | OFlags::NOFOLLOW);
-            let Ok(link) = link.map_err(io::Error::from).and_then(Node::new) else {
+            let Ok(link) = self
+                .target
+                .open(&path, OFlags::PATH | OFlags::NOFOLLOW)
+                .map_err(io::Error::from)
+                .and_then(Node::new)
+            else {
                 return Ok(path);
             };
             if link.kind() != FileType::Symlink {
                 return Ok(path);
             }
-            let target = readlinkat(&link, c"", Vec::new());
-            let target = target.map_err(|errno| Error::file("read", path.as_ref(), errno))?;
+            let target = readlinkat(&link, c"", Vec::new())
+                .map_err(|errno| Error::file("read", path.as_ref(), errno))?;
             let target = target.to_string_lossy().into_owned();
             let (parent, _) = path.rsplit_once('/').unwrap_or_default();
             path = if target.starts_with('/') { target } else { format!("{parent}/{target}") };
@@ -314,7 +325,8 @@ impl<'a> Copier<'a> {
             let path = String::from_utf8_lossy(path).into_owned();
             Error::file("copy a file to", path.as_ref(), error)
         };
-        let (is_file, is_directory) = (node.kind() == FileType::RegularFile, node.is_directory());
+        let is_file = node.kind() == FileType::RegularFile;
+        let is_directory = node.is_directory();
         let device = (major(stat.st_rdev), minor(stat.st_rdev));
         let mut kind = match node.kind() {
             FileType::RegularFile => Kind::File,
@@ -373,15 +385,16 @@ impl<'a> Copier<'a> {
     /// Creates an entry with the owner and mode of the instruction.
     fn create(&mut self, mut entry: Entry, write: Option<&Write<'_>>) -> Result<(), Error> {
         if let Some((uid, gid)) = self.owner {
-            (entry.uid, entry.gid) = (uid, gid);
+            entry.uid = uid;
+            entry.gid = gid;
         }
         let is_link = matches!(entry.kind, Kind::Symlink { .. } | Kind::Hardlink { .. });
         if let (Some(mode), false) = (&self.mode, is_link) {
             entry.mode = mode.apply(entry.mode, entry.kind == Kind::Directory);
         }
         let path = entry.path.clone();
-        let names = archive::confined(&path);
-        let names = names.map_err(|error| Error::Refused(error.reason().to_owned()))?;
+        let names =
+            archive::confined(&path).map_err(|error| Error::Refused(error.reason().to_owned()))?;
         let Some((&name, parents)) = names.split_last() else {
             return Ok(());
         };
@@ -410,7 +423,8 @@ mod tests {
         }
         let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let [source, target] = dirs.each_ref().map(tempfile::TempDir::path);
-        let (kind, mode) = (FileType::CharacterDevice, rustix::fs::Mode::empty());
+        let kind = FileType::CharacterDevice;
+        let mode = rustix::fs::Mode::empty();
         if let Err(error) = rustix::fs::mknodat(rustix::fs::CWD, source.join("a"), kind, mode, 0) {
             return test_machine::skip(&format!("cannot create a whiteout: {error}"));
         }

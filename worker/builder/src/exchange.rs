@@ -32,11 +32,14 @@ struct Entry {
 
 /// Adds the label for those results whose layers an image has.
 pub(crate) fn describe(image: &mut ImageParts, results: &[(Digest, StepResult)]) {
-    let entries = results.iter().filter_map(|(key, result)| {
-        let (layer, created) = (result.layer.digest(), result.created);
-        image.layers.contains(&layer).then_some((*key, Entry { layer, created }))
-    });
-    let entries: BTreeMap<Digest, Entry> = entries.collect();
+    let entries: BTreeMap<Digest, Entry> = results
+        .iter()
+        .filter_map(|(key, result)| {
+            let layer = result.layer.digest();
+            let created = result.created;
+            image.layers.contains(&layer).then_some((*key, Entry { layer, created }))
+        })
+        .collect();
     let text = serde_json::to_string(&entries).expect("digests and numbers become JSON");
     image.config.labels.insert(CACHE_LABEL.to_owned(), text);
 }
@@ -48,8 +51,10 @@ pub(crate) fn export(
     results: &[(Digest, StepResult)],
 ) -> Result<ImageId, Error> {
     let mut known = BTreeSet::new();
-    let layers = results.iter().map(|(_, result)| result.layer.digest());
-    let layers = layers.filter(|layer| known.insert(*layer));
+    let layers = results
+        .iter()
+        .map(|(_, result)| result.layer.digest())
+        .filter(|layer| known.insert(*layer));
     let mut image = ImageParts {
         platform: Platform::current(),
         layers: layers.take(images.layers_max()).collect(),
@@ -90,8 +95,7 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
             // The registry comes first, because other nodes add their results there.
             let client = job.resources.puller.registry().clone().with_single_attempt();
             let platform = Platform::current();
-            let pulled = pull_unnamed(job, &client, name, &platform).await;
-            let pulled = pulled.map(|(id, _)| id);
+            let pulled = pull_unnamed(job, &client, name, &platform).await.map(|(id, _)| id);
             entries(&images, pulled.or_else(|error| images.find(name).ok_or(error))?)
         }
         CacheSource::Archive(name) => {
@@ -114,10 +118,11 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
 
 fn entries(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>, Error> {
     let image = images.parts(id)?;
-    let entries = image.config.labels.get(CACHE_LABEL);
-    let entries =
-        entries.and_then(|text| serde_json::from_str::<BTreeMap<Digest, Entry>>(text).ok());
-    let entries = entries
+    let entries = image
+        .config
+        .labels
+        .get(CACHE_LABEL)
+        .and_then(|text| serde_json::from_str::<BTreeMap<Digest, Entry>>(text).ok())
         .ok_or_else(|| Error::Refused("the image was not built with --cache-to".to_owned()))?;
     // A label must not give access to the layers of other images.
     let own = entries.into_iter().filter(|(_, entry)| image.layers.contains(&entry.layer));
@@ -153,8 +158,10 @@ pub(crate) async fn receive_step(job: &Job<'_>, key: Digest) -> Option<StepResul
     let receiving = on_thread(move || {
         let mut time = [0; 8];
         content.read_exact(&mut time).ok()?;
-        let layer = resources.images().add_layer_archive(content);
-        let layer = layer.inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
+        let layer = resources
+            .images()
+            .add_layer_archive(content)
+            .inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
         let result =
             StepResult { layer: layer.ok()?, created: Timestamp(u64::from_be_bytes(time)) };
         resources.cache.put(key, result.clone());

@@ -101,20 +101,23 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
             bearer.or_else(|| remote.login.as_deref().map(basic))
         }
     };
-    let (client, allows_host) =
-        (job.resources.puller.registry(), job.request.network == Network::Host);
-    let file = client.file(&remote.url, authorization.as_deref().map(String::as_str), allows_host);
-    let mut file = file.await.map_err(|error| {
-        Error::Refused(match error {
-            FileError::InternalAddress(reason) => {
-                format!("{reason}: only builds with `--network host` reach it")
-            }
-            FileError::Other(reason) => reason,
-        })
-    })?;
+    let client = job.resources.puller.registry();
+    let allows_host = job.request.network == Network::Host;
+    let mut file = client
+        .file(&remote.url, authorization.as_deref().map(String::as_str), allows_host)
+        .await
+        .map_err(|error| {
+            Error::Refused(match error {
+                FileError::InternalAddress(reason) => {
+                    format!("{reason}: only builds with `--network host` reach it")
+                }
+                FileError::Other(reason) => reason,
+            })
+        })?;
     let modified = file.last_modified().and_then(http_time).unwrap_or_default();
     let (chunks, content) = image_transfer::chunk_channel();
-    let (name, kind) = (remote.file_name(), remote.kind.clone());
+    let name = remote.file_name();
+    let kind = remote.kind.clone();
     let storing = on_thread(move || {
         match kind {
             RemoteKind::File { checksum } => {
@@ -143,15 +146,17 @@ fn store_file(
     if let Some(expected) = checksum.filter(|expected| *expected != digest) {
         return Err(Error::Refused(format!("digest mismatch: expected {expected}, got {digest}")));
     }
-    let set = file.set_permissions(Permissions::from_mode(DOWNLOAD_MODE));
-    let set = set.and_then(|()| file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified.0)));
+    let set = file
+        .set_permissions(Permissions::from_mode(DOWNLOAD_MODE))
+        .and_then(|()| file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified.0)));
     set.map_err(|error| Error::file("write", path, error))
 }
 
 /// Writes a new file. Returns it for reading, with the digest of its content.
 fn store(mut content: impl Read, path: &Path) -> Result<(File, Digest), Error> {
     let mut write = || -> io::Result<(File, Digest)> {
-        let (mut file, mut hasher) = (File::create_new(path)?, Hasher::default());
+        let mut file = File::create_new(path)?;
+        let mut hasher = Hasher::default();
         let mut buffer = vec![0; 256 << 10];
         while let count @ 1.. = content.read(&mut buffer)? {
             hasher.update(&buffer[..count]);

@@ -123,7 +123,8 @@ fn times(seconds: i64, nanos: i64) -> Timestamps {
 
 /// Whether a directory has the same owner and mode.
 fn is_same(new: &Node, old: &Node) -> bool {
-    let (new, old) = (new.stat(), old.stat());
+    let new = new.stat();
+    let old = old.stat();
     (new.st_mode, new.st_uid, new.st_gid) == (old.st_mode, old.st_uid, old.st_gid)
 }
 
@@ -146,7 +147,8 @@ mod tests {
 
     fn time_after_completion(epoch: Option<i64>) -> i64 {
         let dir = tempfile::tempdir().unwrap();
-        let (upper, base) = (dir.path().join("upper"), dir.path().join("base"));
+        let upper = dir.path().join("upper");
+        let base = dir.path().join("base");
         for path in ["upper/etc", "upper/run/secrets", "upper/var/log", "upper/own", "base/var/log"]
         {
             std::fs::create_dir_all(dir.path().join(path)).unwrap();

@@ -65,14 +65,16 @@ impl FileMode {
 fn clause(text: &str) -> Option<Clause> {
     let at = text.find(['+', '-', '='])?;
     let (users, rest) = text.split_at(at);
-    let bits = users.chars().map(|user| match user {
-        'u' => Some(0o4700),
-        'g' => Some(0o2070),
-        'o' => Some(0o1007),
-        'a' => Some(0o7777),
-        _ => None,
-    });
-    let bits = bits.collect::<Option<Vec<u32>>>()?;
+    let bits = users
+        .chars()
+        .map(|user| match user {
+            'u' => Some(0o4700),
+            'g' => Some(0o2070),
+            'o' => Some(0o1007),
+            'a' => Some(0o7777),
+            _ => None,
+        })
+        .collect::<Option<Vec<u32>>>()?;
     let permissions = rest[1..].to_owned();
     let is_valid = permissions.chars().all(|c| "rwxXst".contains(c));
     is_valid.then(|| Clause {

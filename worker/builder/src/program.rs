@@ -95,8 +95,10 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let (id, container) = (self.id, self.container.take());
-        let (networks, mounts) = (self.networks.take(), Arc::clone(&self.mounts));
+        let id = self.id;
+        let container = self.container.take();
+        let networks = self.networks.take();
+        let mounts = Arc::clone(&self.mounts);
         self.removals.spawn(async move {
             if let Some(container) = container
                 && let Err(error) = container.remove().await
@@ -220,17 +222,21 @@ impl Program {
         job: &Job<'_>,
         mut spec: RuntimeSpec,
     ) -> Result<(Running, Container, ExecProcess), Error> {
-        let (programs, step) = (&job.resources.programs, self.step);
+        let programs = &job.resources.programs;
+        let step = self.step;
         if step.is_insecure && programs.has_user_namespace() {
             let problem = "--security=insecure is not possible on a node with --userns-remap";
             return Err(Error::Refused(problem.to_owned()));
         }
         let runtime = programs.runtime.get_or_try_init(|| programs.open()).await?;
         let (secrets, mounts) = self.mounts.open(runtime)?;
-        (spec.layers, spec.volumes, spec.mounts) = (self.layers, mounts.volumes, mounts.mounts);
+        spec.layers = self.layers;
+        spec.volumes = mounts.volumes;
+        spec.mounts = mounts.mounts;
         let agent = self.mounts.agents.first();
         spec.env.extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
-        let (id, has_input) = (TaskId::generate(&mut OsRandom), spec.open_stdin);
+        let id = TaskId::generate(&mut OsRandom);
+        let has_input = spec.open_stdin;
         let has_network = step.network == Network::Default;
         let mut running = Running {
             id,
@@ -287,9 +293,10 @@ async fn follow(
     let mask = Mask::new(mounts.secrets.iter().map(|(_, value)| value.as_slice()));
     let mut masks = [mask.clone(), mask];
     loop {
-        let event = process.next().await;
-        let event =
-            event.map_err(|e| Error::file("read the output of", "the program".as_ref(), e))?;
+        let event = process
+            .next()
+            .await
+            .map_err(|e| Error::file("read the output of", "the program".as_ref(), e))?;
         let (parts, is_last) = match event {
             ExecEvent::Output(bytes) => (vec![(false, bytes)], false),
             ExecEvent::Errors(bytes) => (vec![(true, bytes)], false),

@@ -59,7 +59,7 @@ impl Remote {
             };
         }
         let (url, login) = split_login(text);
-        if url.contains(|it: char| it.is_control() || it.is_whitespace()) {
+        if url.contains(|c: char| c.is_control() || c.is_whitespace()) {
             return Err(format!("the URL {url:?} has a space or a control character"));
         }
         let (address, options) = url.split_at(url.find(['?', '#']).unwrap_or(url.len()));
@@ -67,9 +67,10 @@ impl Remote {
             let checkout = Checkout::parse(options, checksum)?;
             (address.to_owned(), RemoteKind::Git(checkout))
         } else {
-            let checksum = (!checksum.is_empty()).then(|| checksum.parse::<Digest>());
-            let checksum = checksum.transpose();
-            let checksum = checksum.map_err(|error| format!("invalid checksum: {error}"))?;
+            let checksum = (!checksum.is_empty())
+                .then(|| checksum.parse::<Digest>())
+                .transpose()
+                .map_err(|error| format!("invalid checksum: {error}"))?;
             (url.clone(), RemoteKind::File { checksum })
         };
         let remote = Self { url, login, kind };
@@ -163,7 +164,7 @@ impl Checkout {
 
     /// Rejects what git would take for an option, and directories outside of the repository.
     fn check(&self) -> Result<(), String> {
-        let is_special = |it: char| it.is_control() || " :*?[\\^~".contains(it);
+        let is_special = |c: char| c.is_control() || " :*?[\\^~".contains(c);
         if self.reference.starts_with(['-', '+']) || self.reference.contains(is_special) {
             return Err(format!("{:?} is not a branch, tag or commit", self.reference));
         }
@@ -185,13 +186,14 @@ fn is_hex(text: &str) -> bool {
 /// Removes the login from the URL of a web server.
 pub(crate) fn split_login(text: &str) -> (String, Option<String>) {
     let parts = text.split_once("://");
-    let found = parts.filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"));
-    let found = found.and_then(|(scheme, rest)| {
-        let at = rest.split(['/', '?', '#']).next()?.rfind('@')?;
-        let login = decoded(&rest[..at]);
-        let colon = if login.contains(':') { "" } else { ":" };
-        Some((format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon)))
-    });
+    let found = parts
+        .filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"))
+        .and_then(|(scheme, rest)| {
+            let at = rest.split(['/', '?', '#']).next()?.rfind('@')?;
+            let login = decoded(&rest[..at]);
+            let colon = if login.contains(':') { "" } else { ":" };
+            Some((format!("{scheme}://{}", &rest[at + 1..]), Some(login + colon)))
+        });
     found.unwrap_or_else(|| (text.to_owned(), None))
 }
 

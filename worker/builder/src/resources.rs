@@ -98,14 +98,17 @@ impl BuildResources {
     /// A new directory, which is removed with the result.
     pub(crate) fn work(&self) -> Result<RemoveOnDrop, Error> {
         let work = self.directory.join("work");
-        let made = tempfile::Builder::new().prefix("step-").tempdir_in(&work);
-        let made = made.map_err(|error| Error::file("create a directory in", &work, error))?;
+        let made = tempfile::Builder::new()
+            .prefix("step-")
+            .tempdir_in(&work)
+            .map_err(|error| Error::file("create a directory in", &work, error))?;
         Ok(RemoveOnDrop::new(made.keep()))
     }
 
     /// Blocks.
     pub(crate) fn usage(&self) -> CacheUsage {
-        let (contexts, caches) = (self.contexts(), self.directory.join(CACHES));
+        let contexts = self.contexts();
+        let caches = self.directory.join(CACHES);
         CacheUsage {
             entries: self.cache.count() + context::count(&contexts) + self.caches.list().len(),
             bytes: self.images().pinned_bytes() + size(&contexts) + size(&caches),
@@ -174,7 +177,8 @@ fn salt(path: &Path) -> Vec<u8> {
 
 /// Size of all files below a directory. Follows no links.
 fn size(directory: &Path) -> u64 {
-    let (mut bytes, mut directories) = (0, vec![directory.to_owned()]);
+    let mut bytes = 0;
+    let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
             match entry.metadata() {

@@ -194,8 +194,8 @@ pub(crate) fn digest(
     excluded: &Ignore,
     known: &dyn Fn(&str) -> Option<Digest>,
 ) -> Result<Digest, Error> {
-    let descriptors = Descriptors::open();
-    let descriptors = descriptors.map_err(|e| Error::file("open", "/proc/self/fd".as_ref(), e))?;
+    let descriptors =
+        Descriptors::open().map_err(|e| Error::file("open", "/proc/self/fd".as_ref(), e))?;
     let mut files = FilesHasher {
         hasher: Hasher::default(),
         descriptors,
@@ -253,8 +253,11 @@ impl FilesHasher {
                 let content = content.map_or_else(|| self.read(node), Ok)?;
                 self.hasher.update(content.hex().as_bytes());
                 if stat.st_nlink > 1 {
-                    let first = self.links.entry((stat.st_dev, stat.st_ino));
-                    let first = first.or_insert_with(|| path.to_vec()).clone();
+                    let first = self
+                        .links
+                        .entry((stat.st_dev, stat.st_ino))
+                        .or_insert_with(|| path.to_vec())
+                        .clone();
                     if first != path {
                         self.add_property(b"link", &first);
                     }
@@ -280,7 +283,8 @@ impl FilesHasher {
 
     /// Adds the extended attributes of a regular file, and returns the digest of its content.
     fn read(&mut self, node: &Found) -> io::Result<Digest> {
-        let (mut file, mut hasher) = (node.open_file(&self.descriptors)?, Hasher::default());
+        let mut file = node.open_file(&self.descriptors)?;
+        let mut hasher = Hasher::default();
         for (name, value) in copied_xattrs(&file) {
             self.add_property(&name, &value);
         }

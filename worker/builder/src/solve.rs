@@ -121,7 +121,8 @@ impl<'a> Solver<'a> {
 
     /// Runs a step, or uses an earlier result.
     async fn step(&self, number: usize) -> Result<(Digest, StepResult), Error> {
-        let (step, cache) = (&self.plan.steps[number], &self.job.resources.cache);
+        let step = &self.plan.steps[number];
+        let cache = &self.job.resources.cache;
         let number = u32::try_from(number).map_or(u32::MAX, |number| self.job.first_step + number);
         let base = self.layers(&step.base).await?;
         let mut inputs = Vec::new();
@@ -178,7 +179,8 @@ impl<'a> Solver<'a> {
 
     /// The same as layers, starting with the lowest one.
     async fn layers(&self, source: &Source) -> Result<Vec<LayerPin>, Error> {
-        let (mut layers, mut source) = (Vec::new(), source);
+        let mut layers = Vec::new();
+        let mut source = source;
         while let Source::Step(step) = source {
             let result = self.results[*step].get();
             layers.extend(result.map(|(_, result)| result.layer.clone()));
@@ -198,8 +200,10 @@ impl<'a> Solver<'a> {
 
     /// Receives a context when the first step needs it.
     async fn context(&self, name: &str) -> Result<Arc<Context>, Error> {
-        let cell = self.contexts.get(name);
-        let cell = cell.ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
+        let cell = self
+            .contexts
+            .get(name)
+            .ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
         let receive = || async {
             let directory = self.job.resources.contexts();
             let paths = context::needed(self.plan, name).unwrap_or_default();
@@ -211,7 +215,8 @@ impl<'a> Solver<'a> {
 
     /// A layer with all files of a context, for a stage that starts with it.
     async fn context_layer(&self, name: &str) -> Result<LayerPin, Error> {
-        let (context, cache) = (self.context(name).await?, &self.job.resources.cache);
+        let context = self.context(name).await?;
+        let cache = &self.job.resources.cache;
         let key = crate::view::digest(&("context", context.identity, self.inputs.epoch));
         let _turn = cache.turn(key).await;
         if let Some(known) = cache.get(key) {
@@ -259,7 +264,8 @@ impl<'a> Solver<'a> {
         base: Vec<LayerPin>,
         inputs: Vec<Files>,
     ) -> Result<(LayerPin, Option<&'static str>), Error> {
-        let (resources, base) = (Arc::clone(self.job.resources), Files::Layers(base));
+        let resources = Arc::clone(self.job.resources);
+        let base = Files::Layers(base);
         let completion = Completion { keeps_times: true, ..self.completion() };
         let created = blocking(move || {
             let work = resources.work()?;

@@ -14,7 +14,8 @@ use crate::resources::BuildResources;
 
 /// Returns a layer with the effect of these, which start with the lowest one. Blocks.
 pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<LayerPin, Error> {
-    let (images, work) = (resources.images(), resources.work()?);
+    let images = resources.images();
+    let work = resources.work()?;
     let merged = work.path().join("merged");
     for directory in images.layer_directories(&crate::view::digests(layers))? {
         add_below(&directory, &merged).map_err(|error| Error::file("merge", &directory, error))?;

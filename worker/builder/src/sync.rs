@@ -80,7 +80,8 @@ pub(crate) fn copied(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u
 /// The further names of files with hard links, each with the first name. Files of different file systems can
 /// have the same inode number, so everything else must be equal too.
 pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
-    let (mut first_names, mut links) = (HashMap::with_capacity(copy.len()), Vec::new());
+    let mut first_names = HashMap::with_capacity(copy.len());
+    let mut links = Vec::new();
     for (path, CopiedFile { file, digest, .. }) in copy {
         if digest.is_none() || file.inode == 0 {
             continue;
@@ -173,8 +174,8 @@ mod tests {
             file("link", FileKind::Symlink { target: "a".into() }, 5),
             file("unknown", plain(), 0),
         ]);
-        let entries = old.files.iter();
-        let entries = entries.map(|file| (file.path.clone(), copied(file, None, old.listed_at_ns)));
+        let entries =
+            old.files.iter().map(|file| (file.path.clone(), copied(file, None, old.listed_at_ns)));
         let mut copy: Copy = entries.collect();
         let mut files = old.files.clone();
         files.remove(1);

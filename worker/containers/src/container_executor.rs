@@ -268,7 +268,8 @@ impl Executor for ContainerExecutor {
                 ));
             }
             for conflict in shared.networks.port_conflicts() {
-                let (port, container) = (conflict.port, &conflict.container);
+                let port = conflict.port;
+let container = &conflict.container;
                 findings.push(Finding::warning(
                     "ports",
                     format!(
@@ -364,7 +365,8 @@ impl Executor for ContainerExecutor {
         self.shared.networks.retain(&existing, dns).await?;
         // The record of an existing container keeps its image.
         result?;
-        let (shared, known) = (Arc::clone(&self.shared), known.clone());
+        let shared = Arc::clone(&self.shared);
+        let known = known.clone();
         blocking(move || {
             let retained = shared.records.retain(|task| known.contains(&task));
             retained.map_err(|error| executor::Error::fatal(&error))?;

@@ -92,7 +92,8 @@ impl ContainerController {
         resources: &'static [&'static dyn Resource],
         local: Option<Arc<LocalOptions>>,
     ) -> Self {
-        let (node, first) = (Arc::clone(&shared), Arc::clone(&task));
+        let node = Arc::clone(&shared);
+        let first = Arc::clone(&task);
         let report = move |action: &str| node.events.report(node.event(&first, None, action));
         let inner = Arc::new(Inner {
             health: shared.health.add(task.id, Box::new(report)),
@@ -141,7 +142,8 @@ impl Controller for ContainerController {
         if container.phase().await.map_err(passing)? == Phase::Created {
             let shared = &self.inner.shared;
             let task = self.inner.task();
-            let (tasks, runtime) = (&shared.volume_tasks, &shared.runtime);
+            let tasks = &shared.volume_tasks;
+            let runtime = &shared.runtime;
             tasks.wait_for_predecessor(&task, runtime).await?;
             let turn = shared.turns.start().await;
             turn.run(self.inner.start(&container)).await?;
@@ -153,7 +155,8 @@ impl Controller for ContainerController {
             return Ok(());
         }
         // The task counts as running, and receives traffic, only once it is ready.
-        let (readiness, problem) = (self.inner.readiness().await, &self.inner.problem);
+        let readiness = self.inner.readiness().await;
+        let problem = &self.inner.problem;
         let ready = async {
             match readiness {
                 Readiness::Healthy(probe) => {
@@ -189,7 +192,8 @@ impl Controller for ContainerController {
             return Err(self.inner.gone());
         };
         // Without other information the container is running and healthy.
-        let (readiness, problem) = (self.inner.readiness().await, &self.inner.problem);
+        let readiness = self.inner.readiness().await;
+        let problem = &self.inner.problem;
         let unhealthy = async {
             match readiness {
                 Readiness::Healthy(probe) => {
@@ -208,8 +212,8 @@ impl Controller for ContainerController {
             never = self.inner.keep_connected(&container) => match never {},
             never = self.inner.watch_memory(&container) => match never {},
             why = unhealthy => return Err(self.end_unhealthy(&why).await?),
-        };
-        let exit = exit.map_err(passing)?;
+        }
+        .map_err(passing)?;
         self.inner.note_exit(&exit).await;
         judge(&exit)
     }
@@ -218,13 +222,15 @@ impl Controller for ContainerController {
         let Some(container) = self.inner.find_made().await? else {
             return Ok(());
         };
-        let (inner, task) = (Arc::clone(&self.inner), self.inner.task());
+        let inner = Arc::clone(&self.inner);
+        let task = self.inner.task();
         let signal = blocking(move || match inner.shared.records.get(inner.id) {
             Some(record) => record.stop_signal,
             None => plan::stop_signal_of_spec(&inner.task()),
         });
         let grace = task.spec.container.stop_grace();
-        let (signal, runs) = (signal.await, container.exit_status().is_ok_and(|it| it.is_none()));
+        let signal = signal.await;
+        let runs = container.exit_status().is_ok_and(|status| status.is_none());
         if runs {
             self.inner.report("kill", |event| event.with("signal", signal));
         }
@@ -303,8 +309,8 @@ impl Inner {
         blocking(move || {
             let record = inner.shared.records.get(inner.id);
             let image = record.and_then(|record| record.image);
-            let config = image.and_then(|image| inner.shared.images.config(&image).ok());
-            let mut config = config.unwrap_or_default();
+            let mut config =
+                image.and_then(|image| inner.shared.images.config(&image).ok()).unwrap_or_default();
             if let Some(local) = inner.local.as_ref().filter(|local| !local.shell.is_empty()) {
                 config.shell.clone_from(&local.shell);
             }
@@ -400,7 +406,8 @@ impl Inner {
         if let Some(running) = creation.as_mut() {
             let ended = tokio::time::timeout(CREATION_END_MAX, &mut *running);
             if ended.await.is_err() {
-                let (runtime, id) = (self.shared.runtime.clone(), self.id.to_string());
+                let runtime = self.shared.runtime.clone();
+                let id = self.id.to_string();
                 let interrupted = blocking(move || runtime.interrupt(&id)).await;
                 interrupted.map_err(passing)?;
                 drop(running.await);

@@ -173,8 +173,8 @@ impl Probe {
         problem: &Problem,
     ) -> ProbeResult {
         let start = Timestamp::now();
-        let ended = container.exec(&self.args, self.timeout).await;
-        let ended = ended.map_err(|error| error.to_string());
+        let ended =
+            container.exec(&self.args, self.timeout).await.map_err(|error| error.to_string());
         let result = self.judge(&ended);
         let (exit_code, output) = match (ended, &result) {
             (Ok(ended), _) if !ended.timed_out => (ended.code, ended.output),

@@ -74,14 +74,12 @@ impl Shared {
         image: Option<ImageId>,
         sandbox: Option<Sandbox>,
     ) -> Result<Facts, Error> {
-        let exit = container.exit_status();
-        let exit = exit.map_err(|error| Error::fatal(&error))?;
+        let exit = container.exit_status().map_err(|error| Error::fatal(&error))?;
         let record = self.records.get(task.id).unwrap_or_default();
         let unknown = || Error::Fatal(format!("the image of container {} is unknown", task.id));
         // The image exists as long as its containers.
         let image_id = image.or(record.image).ok_or_else(unknown)?;
-        let image = self.images.config(&image_id);
-        let image = image.map_err(|error| Error::fatal(&error))?;
+        let image = self.images.config(&image_id).map_err(|error| Error::fatal(&error))?;
         let mut plan = plan::plan(&task, self.node(), &image, Vec::new())?;
         plan::follow_node(&mut plan.spec.mounts, &task.spec.container.mounts, &self.state_dir);
         Ok(Facts { plan, sandbox, task, container, exit, record, image_id, image })
@@ -133,10 +131,7 @@ impl Facts {
                 (None, false) => Status::Created,
             },
             running: self.is_running(),
-            pid: match self.is_running() {
-                true => self.container.pid(),
-                false => 0,
-            },
+            pid: if self.is_running() { self.container.pid() } else { 0 },
             started_at: self.record.started_at,
             health: has_check.then(|| shared.health.get(self.task.id)),
             ..State::default()
@@ -157,9 +152,10 @@ impl Facts {
         let spec = &self.task.spec.container;
         let (entrypoint, cmd) = plan::command(&spec.command, &spec.args, &self.image);
         let keys = |names: &[String]| names.iter().map(|name| (name.clone(), Empty {})).collect();
-        let stop_signal = match spec.stop_signal.is_empty() {
-            true => self.image.stop_signal.clone(),
-            false => spec.stop_signal.to_string(),
+        let stop_signal = if spec.stop_signal.is_empty() {
+            self.image.stop_signal.clone()
+        } else {
+            spec.stop_signal.to_string()
         };
         let labels = self.image.labels_with(self.plan.labels.clone());
         Config {
@@ -216,7 +212,9 @@ impl Facts {
                 name,
                 source: source.map_or_else(String::new, |path| path.display().to_string()),
                 destination: clean_path(&request.target),
-                driver: found.as_ref().map_or_else(String::new, |it| it.volume.driver.clone()),
+                driver: found
+                    .as_ref()
+                    .map_or_else(String::new, |found| found.volume.driver.clone()),
                 is_writable: !request.readonly,
                 ..MountPoint::default()
             }

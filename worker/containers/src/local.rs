@@ -28,14 +28,17 @@ impl ContainerExecutor {
     pub fn restore_local(&self, task: &Task, image: ImageId, has_run: bool) {
         let shared = &self.shared;
         shared.locals().insert(task.id);
-        let mounted = plan::images(&task.spec.container.mounts);
-        let mounted = mounted.filter_map(|mount| shared.images.resolve(&mount.image).ok());
+        let mounted = plan::images(&task.spec.container.mounts)
+            .filter_map(|mount| shared.images.resolve(&mount.image).ok());
         let images = std::iter::once(image).chain(mounted).collect();
         shared.records.claim(task.id, images);
         let mounts = task.spec.container.mounts.iter();
-        let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);
-        let volumes = volumes.map(|mount| mount.source.clone()).collect();
-        let (volume_store, name) = (&shared.volumes, task.name());
+        let volumes = mounts
+            .filter(|mount| mount.kind == MountKind::Volume)
+            .map(|mount| mount.source.clone())
+            .collect();
+        let volume_store = &shared.volumes;
+        let name = task.name();
         volume_store.restore(task.id, name, volumes, has_run);
         volume_store.mark_local(task.id);
     }
@@ -48,8 +51,9 @@ impl ContainerExecutor {
         };
         let mounted = plan::images(&spec.mounts);
         // Others report a missing image.
-        let mounted =
-            mounted.filter_map(|it| Some((self.shared.images.resolve(&it.image).ok()?, it.image)));
+        let mounted = mounted.filter_map(|mounted| {
+            Some((self.shared.images.resolve(&mounted.image).ok()?, mounted.image))
+        });
         let mut images = vec![(image, spec.image.to_string())];
         images.extend(mounted);
         for (id, name) in images {
@@ -66,7 +70,8 @@ impl ContainerExecutor {
     pub async fn create_local(&self, task: Arc<Task>, options: LocalOptions) -> Result<(), Error> {
         // A cleanup that has already begun does not know the container.
         let _cleanup = self.shared.cleanup.lock().await;
-        let (executor, new) = (self.clone(), Arc::clone(&task));
+        let executor = self.clone();
+        let new = Arc::clone(&task);
         let created = blocking(move || executor.make_local(&new, &options)).await;
         if created.is_err() {
             self.remove_local(&task).await?;
@@ -75,7 +80,8 @@ impl ContainerExecutor {
     }
 
     fn make_local(&self, task: &Task, options: &LocalOptions) -> Result<(), Error> {
-        let (shared, image) = (&self.shared, options.image);
+        let shared = &self.shared;
+        let image = options.image;
         let failed = |error: image::Error| Error::fatal(&error);
         self.restore_local(task, image, false);
         for mount in plan::images(&task.spec.container.mounts) {
@@ -98,7 +104,8 @@ impl ContainerExecutor {
     ) -> Result<BTreeSet<Unsupported>, Error> {
         let mut spec = RuntimeSpec::default();
         options.apply_to_files(&mut spec);
-        let (runtime, cpu_period_us) = (self.shared.runtime.clone(), options.cpu_period_us);
+        let runtime = self.shared.runtime.clone();
+        let cpu_period_us = options.cpu_period_us;
         blocking(move || {
             spec.resources = Resources {
                 // As in Docker, a device must only exist when the container starts.

@@ -69,7 +69,8 @@ impl ContainerExecutor {
     /// Fills the empty volumes of a new container with the files of its image. Those that depend on a
     /// plugin, a server or an existing subpath wait for the first copy or start.
     pub async fn fill_local_volumes(&self, task: &Arc<Task>, image: ImageId) -> Result<(), Error> {
-        let (shared, new) = (Arc::clone(&self.shared), Arc::clone(task));
+        let shared = Arc::clone(&self.shared);
+        let new = Arc::clone(task);
         let planned = blocking(move || {
             let mut plan = plan_files(&shared, &new, image)?;
             plan.spec.mounts.clear();
@@ -92,7 +93,8 @@ impl ContainerExecutor {
         image: ImageId,
         is_new: bool,
     ) -> Result<ContainerFiles, Error> {
-        let (shared, stopped) = (Arc::clone(&self.shared), Arc::clone(task));
+        let shared = Arc::clone(&self.shared);
+        let stopped = Arc::clone(task);
         let planned = blocking(move || {
             let plan = plan_files(&shared, &stopped, image)?;
             plan::resolve_binds(&plan.spec, &stopped, shared.runtime.ids())?;
@@ -114,12 +116,14 @@ impl ContainerExecutor {
         plan: Plan,
         preparing: Preparing,
     ) -> Result<ContainerFiles, Error> {
-        let (shared, spec) = (&self.shared, plan.spec);
+        let shared = &self.shared;
+        let spec = plan.spec;
         let found = shared.runtime.attach(task.id.as_str()).await;
         let container = found.map_err(|error| Error::fatal(&error))?;
         let lost = || Error::Fatal(format!("container {} has no files: start it", task.name()));
         let container = container.ok_or_else(lost)?;
-        let (user, name) = (VolumeUser::new(shared).await, task.name());
+        let user = VolumeUser::new(shared).await;
+        let name = task.name();
         let attached = shared.volumes.attach(user.id, &name, &plan.volumes).await;
         let mut mounts = FileMounts {
             volumes: [spec.volumes, attached.map_err(|error| unavailable(&error))?].concat(),
@@ -138,7 +142,8 @@ impl ContainerExecutor {
             prepared.await.map_err(|error| Error::fatal(&error))?;
         }
         // Otherwise the next container would discard them as an interrupted copy, with the files of the user.
-        let (store, id) = (shared.volumes.clone(), user.id);
+        let store = shared.volumes.clone();
+        let id = user.id;
         let completed = blocking(move || store.complete(id)).await;
         completed.map_err(|error| unavailable(&error))?;
         for volume in &mut mounts.volumes {

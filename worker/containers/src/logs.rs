@@ -143,8 +143,8 @@ impl Reading {
         let start = options.tail.map_or(Start::Oldest, |lines| {
             Start::Tail(usize::try_from(lines).unwrap_or(usize::MAX))
         });
-        let reader = Reader::open(&container.log_dir(), start, options.since.0);
-        let reader = reader.map_err(|error| Error::fatal(&error))?;
+        let reader = Reader::open(&container.log_dir(), start, options.since.0)
+            .map_err(|error| Error::fatal(&error))?;
         let until = match (options.until.0, options.follow) {
             (0, true) => u64::MAX,
             (0, false) => now.0,
@@ -322,10 +322,14 @@ impl Lines {
     /// Returns incomplete lines at the end of the log.
     fn finish(&mut self) -> Vec<LogLine> {
         let end = LineEnd::Continued;
-        let stdout = self.stdout.take();
-        let stdout = stdout.map(|line| line.into_line(LogStreamName::Stdout, end, &self.details));
-        let stderr = self.stderr.take();
-        let stderr = stderr.map(|line| line.into_line(LogStreamName::Stderr, end, &self.details));
+        let stdout = self
+            .stdout
+            .take()
+            .map(|line| line.into_line(LogStreamName::Stdout, end, &self.details));
+        let stderr = self
+            .stderr
+            .take()
+            .map(|line| line.into_line(LogStreamName::Stderr, end, &self.details));
         stdout.into_iter().chain(stderr).collect()
     }
 }

@@ -22,8 +22,8 @@ pub(crate) fn describe(
 ) -> Result<NodeDescription, executor::Error> {
     // The CPUs available to this process, according to affinity and cgroup quota.
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let meminfo = std::fs::read_to_string("/proc/meminfo");
-    let meminfo = meminfo.map_err(|error| executor::Error::fatal(&error))?;
+    let meminfo =
+        std::fs::read_to_string("/proc/meminfo").map_err(|error| executor::Error::fatal(&error))?;
     let memory_bytes = memory_bytes(&meminfo).ok_or_else(|| {
         executor::Error::Fatal("/proc/meminfo does not tell the memory".to_owned())
     })?;
@@ -68,8 +68,8 @@ mod tests {
     fn description_of_this_machine_is_complete() {
         let labels = Labels::from([("disk".to_owned(), "ssd".to_owned())]);
         let description =
-            describe("m1".to_owned(), platform(), labels.clone(), GenericResources::default());
-        let description = description.unwrap();
+            describe("m1".to_owned(), platform(), labels.clone(), GenericResources::default())
+                .unwrap();
         assert_eq!(description.hostname, "m1");
         assert_eq!(description.platform.os, "linux");
         assert_eq!(description.platform.architecture, std::env::consts::ARCH);

@@ -97,7 +97,8 @@ pub(crate) fn update_resolver(
     task: &Task,
     sandbox: Option<&Sandbox>,
 ) -> std::io::Result<()> {
-    let (machine, reachable) = (host_resolv_conf(), reachable_resolv_conf());
+    let machine = host_resolv_conf();
+    let reachable = reachable_resolv_conf();
     let servers = |sandbox| {
         let dns = resolver(task, sandbox, &machine, &reachable);
         dns.map(|dns| dns.nameservers)
@@ -109,10 +110,11 @@ pub(crate) fn update_resolver(
     // Those of a container with other networks.
     let is_generated =
         present == [IpAddr::from(DNS_ADDRESS)] || Some(&present) == servers(None).as_ref();
-    match is_generated && present != dns.nameservers {
+    if is_generated && present != dns.nameservers {
         // The container has mounted this file, so it cannot be another one.
-        true => std::fs::write(path, dns.to_string()),
-        false => Ok(()),
+        std::fs::write(path, dns.to_string())
+    } else {
+        Ok(())
     }
 }
 

@@ -275,7 +275,8 @@ pub(crate) fn local_resources(
     requested: &ResourceRequirements,
     cpu_period_us: Option<u64>,
 ) -> Resources {
-    let (reserved, common) = (requested.reservations.memory_bytes, resources(requested));
+    let reserved = requested.reservations.memory_bytes;
+    let common = resources(requested);
     let in_period = |quota| match cpu_period_us {
         Some(period_us) => CpuQuota {
             quota_us: cpu_quota_us(requested.limits.nano_cpus, period_us).max(CpuQuota::MIN_US),

@@ -73,9 +73,10 @@ impl Ports {
             published.extend(routes.map(port_of));
         }
         let are_published = !published.is_empty();
-        let mut ports = match are_published || task.attachments.is_empty() {
-            true => published,
-            false => exposed.iter().filter_map(|port| parse(port)).collect(),
+        let mut ports = if are_published || task.attachments.is_empty() {
+            published
+        } else {
+            exposed.iter().filter_map(|port| parse(port)).collect()
         };
         // The state of other sockets is unknown.
         ports.retain(|(protocol, _)| PROTOCOLS.contains(protocol));
@@ -111,7 +112,8 @@ impl Ports {
 
     /// Waits until the container with this process listens on the ports, or does not need to.
     pub(crate) async fn until_ready(&self, pid: i32, problem: &Problem) {
-        let (started, mut sockets) = (Instant::now(), Sockets::of(pid));
+        let started = Instant::now();
+        let mut sockets = Sockets::of(pid);
         let mut deadline = started + LISTEN_TIMEOUT;
         while !self.ports.is_empty() {
             let closed = self.closed(&mut sockets).await;
@@ -158,8 +160,11 @@ impl Ports {
 }
 
 fn describe(closed: &BTreeSet<(Protocol, u16)>) -> String {
-    let ports = closed.iter().take(PORTS_SHOWN_MAX);
-    let mut ports: Vec<_> = ports.map(|(it, port)| format!("{port}/{it}")).collect();
+    let mut ports: Vec<_> = closed
+        .iter()
+        .take(PORTS_SHOWN_MAX)
+        .map(|(protocol, port)| format!("{port}/{protocol}"))
+        .collect();
     if closed.len() > ports.len() {
         ports.push("…".to_owned());
     }

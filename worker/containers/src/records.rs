@@ -105,7 +105,7 @@ impl ServiceSlot {
         // The name is SERVICE.SLOT.ID, or SERVICE.NODE.ID in a global service.
         let slot = task
             .strip_prefix(service)
-            .and_then(|it| it.split('.').nth(1))
+            .and_then(|rest| rest.split('.').nth(1))
             .filter(|slot| *slot != node);
         Self {
             service: service.to_owned(),
@@ -163,11 +163,12 @@ impl Records {
     pub(crate) fn slots(&self) -> BTreeMap<TaskId, ServiceSlot> {
         let claims = self.claims();
         let slots = claims.iter();
-        slots.map(|(task, it)| (*task, it.slot.clone())).collect()
+        slots.map(|(task, slot)| (*task, slot.slot.clone())).collect()
     }
 
     fn insert(&self, task: TaskId, record: &Record) {
-        let (images, slot) = (record.images(), ServiceSlot::of(&record.labels));
+        let images = record.images();
+        let slot = ServiceSlot::of(&record.labels);
         self.claims().insert(task, Claim { images, slot });
     }
 
@@ -287,7 +288,8 @@ mod tests {
     #[test]
     fn records_and_images_are_restored() {
         let dir = tempfile::tempdir().unwrap();
-        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let one = TaskId::from_number(1);
+        let two = TaskId::from_number(2);
         let records = Records::open(dir.path()).unwrap();
         records.put(one, &record(b"x")).unwrap();
         records.put(two, &record(b"y")).unwrap();
@@ -346,7 +348,8 @@ mod tests {
     #[test]
     fn generic_resources_are_reserved_until_exit() {
         let dir = tempfile::tempdir().unwrap();
-        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let one = TaskId::from_number(1);
+        let two = TaskId::from_number(2);
         let node = NodeResources::parse(&["gpu=a".to_owned()]).unwrap();
         let request = GenericResources([("gpu".to_owned(), 1)].into());
         let records = Records::open(dir.path()).unwrap();
@@ -364,7 +367,8 @@ mod tests {
     #[test]
     fn unknown_and_invalid_records_are_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let one = TaskId::from_number(1);
+        let two = TaskId::from_number(2);
         let records = Records::open(dir.path()).unwrap();
         records.put(one, &record(b"x")).unwrap();
         records.put(two, &record(b"y")).unwrap();

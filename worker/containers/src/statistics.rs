@@ -81,7 +81,7 @@ mod tests {
         let found = by_slot(&usages, &slots);
         let found: Vec<_> = found
             .iter()
-            .map(|it| (it.service.as_str(), it.slot, it.containers, it.cpu, it.memory_bytes))
+            .map(|row| (row.service.as_str(), row.slot, row.containers, row.cpu, row.memory_bytes))
             .collect();
         let secs = Duration::from_secs;
         assert_eq!(found, [("db", 1, 1, secs(2), 10), ("web", 1, 2, secs(4), 20)]);

@@ -109,7 +109,9 @@ impl Contents {
     pub fn open(&self, task: TaskId, used: &ContentUse<'_>) -> Result<Opened, ContentError> {
         let shared = used.key();
         let own = ContentKey { task: Some(task), ..shared };
-        let (kind, name, version) = (used.id.kind(), used.name.to_owned(), used.version);
+        let kind = used.id.kind();
+        let name = used.name.to_owned();
+        let version = used.version;
         let found = {
             let held = self.held();
             let own = held.get(&own).map(|content| (own, content.clone()));

@@ -96,7 +96,7 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
 }
 
 fn has_exited(controller: &dyn Controller) -> bool {
-    controller.status().is_some_and(|it| it.exit_code.is_some())
+    controller.status().is_some_and(|status| status.exit_code.is_some())
 }
 
 async fn wait(from: TaskState, controller: &dyn Controller) -> Outcome {

@@ -100,8 +100,8 @@ impl ImageStore {
     /// Disk space in bytes of the layers that no image has.
     pub fn pinned_bytes(&self) -> u64 {
         let state = self.dir.state();
-        let listed = state.database.images.values();
-        let listed: BTreeSet<&Digest> = listed.flat_map(|image| &image.layers).collect();
+        let listed: BTreeSet<&Digest> =
+            state.database.images.values().flat_map(|image| &image.layers).collect();
         let layers = state.database.layers.iter();
         let others = layers.filter(|(layer, _)| !listed.contains(layer));
         others.map(|(_, record)| record.disk_bytes()).sum()

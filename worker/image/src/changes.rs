@@ -12,7 +12,8 @@ impl ImageConfig {
     pub fn apply_all(&mut self, changes: &[String]) -> Result<(), Error> {
         changes.iter().try_for_each(|change| self.apply(change))?;
         let has = |wanted: &str| {
-            let mut instructions = changes.iter().filter_map(|it| it.split_whitespace().next());
+            let mut instructions =
+                changes.iter().filter_map(|change| change.split_whitespace().next());
             instructions.any(|instruction| instruction.eq_ignore_ascii_case(wanted))
         };
         if has("ENTRYPOINT") && !has("CMD") {
@@ -59,7 +60,7 @@ impl ImageConfig {
             "ONBUILD" => {
                 let instruction = value.split_whitespace().next().unwrap_or_default();
                 let refused = ["ONBUILD", "FROM", "MAINTAINER"];
-                if refused.iter().any(|it| it.eq_ignore_ascii_case(instruction)) {
+                if refused.iter().any(|keyword| keyword.eq_ignore_ascii_case(instruction)) {
                     return Err(
                         "ONBUILD, FROM and MAINTAINER are not possible after ONBUILD".to_owned()
                     );
@@ -204,7 +205,8 @@ fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
 /// Splits at spaces outside quotes. A backslash escapes the next character. The words keep both.
 fn words(text: &str) -> Result<Vec<&str>, &'static str> {
     let mut words = Vec::new();
-    let (mut start, mut quote) = (0, None);
+    let mut start = 0;
+    let mut quote = None;
     let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
         match c {
@@ -294,7 +296,7 @@ mod tests {
             (&["USER 1"], &["old"]),
         ] {
             let mut config = ImageConfig { cmd: vec!["old".to_owned()], ..ImageConfig::default() };
-            let changes: Vec<String> = changes.iter().map(|it| (*it).to_owned()).collect();
+            let changes: Vec<String> = changes.iter().map(|change| (*change).to_owned()).collect();
             config.apply_all(&changes).expect("valid");
             assert_eq!(config.cmd, cmd, "{changes:?}");
         }

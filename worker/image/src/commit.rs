@@ -66,7 +66,7 @@ impl ImageStore {
         document.created.clone_from(&created);
         document.author = changes.author;
         document.config = changes.config;
-        document.rootfs.diff_ids.extend(layer.iter().map(|it| it.digest));
+        document.rootfs.diff_ids.extend(layer.iter().map(|layer| layer.digest));
         document.history.push(History {
             created,
             created_by: changes.created_by,

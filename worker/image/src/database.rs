@@ -116,10 +116,7 @@ impl Database {
         let digits = text.strip_prefix("sha256:").unwrap_or(text);
         if let Some(digest) = Digest::from_hex(digits) {
             let id = ImageId(digest);
-            return match self.images.contains_key(&id) {
-                true => Ok(Found::Id(id)),
-                false => Err(unknown()),
-            };
+            return if self.images.contains_key(&id) { Ok(Found::Id(id)) } else { Err(unknown()) };
         }
         let reference = text.parse::<Reference>();
         if let Ok(reference) = &reference {

@@ -67,7 +67,7 @@ impl ImageStore {
         };
         let mut original = None;
         // The first versions did not store manifests.
-        for digest in digests.into_iter().filter(|it| self.dir.blob(*it).is_file()) {
+        for digest in digests.into_iter().filter(|digest| self.dir.blob(*digest).is_file()) {
             let bytes = self.dir.read_blob(digest)?;
             if let Document::Manifest(manifest) = Document::parse(&bytes, "", "the manifest")?
                 && is_same(&manifest)
@@ -127,8 +127,11 @@ impl ImageStore {
                 archive.file(descriptor.digest, path)?;
             }
             let documents = self.stored_documents(digest)?;
-            let manifests = documents.manifests.iter().map(|bytes| archive.document(bytes));
-            let manifests: Vec<Digest> = manifests.collect::<Result<_, _>>()?;
+            let manifests: Vec<Digest> = documents
+                .manifests
+                .iter()
+                .map(|bytes| archive.document(bytes))
+                .collect::<Result<_, _>>()?;
             entries.push(Entry {
                 name: RepoDigest(name.clone()),
                 manifests,
@@ -149,7 +152,8 @@ impl ImageStore {
         writer: impl Write,
     ) -> Result<(), Error> {
         let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
-        let (mut index, mut saved) = (Vec::new(), Vec::new());
+        let mut index = Vec::new();
+        let mut saved = Vec::new();
         for key in names_or_ids {
             let upload = self.upload(key)?;
             let names = self.names_to_save(key, has_all_names)?;
@@ -198,9 +202,11 @@ impl ImageStore {
     pub fn layer_sizes(&self) -> BTreeMap<ImageId, BTreeMap<Digest, u64>> {
         let state = self.dir.state();
         let sized = |layer: &Digest| Some((*layer, state.database.layers.get(layer)?.bytes));
-        let images = state.database.images.iter();
-        let images =
-            images.map(|(id, image)| (*id, image.layers.iter().filter_map(sized).collect()));
+        let images = state
+            .database
+            .images
+            .iter()
+            .map(|(id, image)| (*id, image.layers.iter().filter_map(sized).collect()));
         images.collect()
     }
 

@@ -89,7 +89,8 @@ pub(crate) fn images(
     options: &Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Vec<ArchivedImage>, Error> {
-    let (index, saved) = (spool.by_path("index.json"), spool.by_path("manifest.json"));
+    let index = spool.by_path("index.json");
+    let saved = spool.by_path("manifest.json");
     if index.is_none() && saved.is_none() {
         return Err(Error::NotAnImage);
     }
@@ -126,9 +127,10 @@ fn saved_images(spool: &Spool, blob: &Blob) -> Result<Vec<SavedImage>, Error> {
     let what = "manifest.json";
     spool.json(blob, what).map_err(|error| {
         let document = spool.json::<serde_json::Value>(blob, what);
-        match document.is_ok_and(|it| it["schemaVersion"].is_number()) {
-            true => Error::SkopeoDirectory,
-            false => error,
+        if document.is_ok_and(|document| document["schemaVersion"].is_number()) {
+            Error::SkopeoDirectory
+        } else {
+            error
         }
     })
 }
@@ -137,12 +139,12 @@ impl Found {
     /// Adds an image of manifest.json, or its names to the same image of the layout.
     fn add_saved(&mut self, saved: ArchivedImage) {
         let ArchivedImage { image, layers } = saved;
-        let is_known = self.images.iter().any(|it| it.image.id == image.id);
+        let is_known = self.images.iter().any(|entry| entry.image.id == image.id);
         if !is_known {
             self.images.push(ArchivedImage { image, layers });
             return;
         }
-        for same in self.images.iter_mut().filter(|it| it.image.id == image.id) {
+        for same in self.images.iter_mut().filter(|entry| entry.image.id == image.id) {
             // Docker 25.0.0 wrote manifests with the layers in another order.
             if is_reordered(&same.layers, &layers) {
                 same.layers.clone_from(&layers);
@@ -159,11 +161,11 @@ impl Found {
     fn finish(mut self, progress: &mut dyn FnMut(Progress)) -> Result<Vec<ArchivedImage>, Error> {
         if self.images.is_empty() {
             let unusable = self.unusable.pop();
-            return Err(unusable.map_or(Error::NoImages, |it| it.reason));
+            return Err(unusable.map_or(Error::NoImages, |unusable| unusable.reason));
         }
         let is_loaded = |name: &Reference| {
             let mut images = self.images.iter();
-            images.any(|it| it.image.names.contains(name))
+            images.any(|entry| entry.image.names.contains(name))
         };
         for unusable in &self.unusable {
             let names = unusable.names.iter().filter(|name| !is_loaded(name));
@@ -182,7 +184,8 @@ fn is_reordered(layers: &[ArchivedLayer], others: &[ArchivedLayer]) -> bool {
     let digests = |layers: &[ArchivedLayer]| -> Vec<Digest> {
         layers.iter().map(|layer| layer.blob.digest).collect()
     };
-    let (mut layers, mut others) = (digests(layers), digests(others));
+    let mut layers = digests(layers);
+    let mut others = digests(others);
     if layers == others {
         return false;
     }

@@ -100,7 +100,8 @@ impl ImageStore {
     /// Creates the archive of a layer from its files.
     fn create_archive(&self, layer: Digest, is_opaque: bool) -> Result<ArchiveRecord, Error> {
         let dir = self.dir.layer(layer);
-        let (path, unfinished) = (dir.join(ARCHIVE), dir.join("archive.tmp"));
+        let path = dir.join(ARCHIVE);
+        let unfinished = dir.join("archive.tmp");
         let create = || -> io::Result<ArchiveRecord> {
             let file = File::create(&unfinished)?;
             let (digest, bytes, _) = pack(&dir.join(FILES), is_opaque, &file)?;
@@ -141,7 +142,7 @@ impl ImageStore {
         }
         if let Some(image) = database.images.get_mut(&id) {
             image.rebuilt_config = Some(config_id);
-            image.digests.retain(|it| *it != digest);
+            image.digests.retain(|known| *known != digest);
             image.digests.insert(0, digest);
         }
         tracing::info!(image = %id, "created the archives of an image from its files");

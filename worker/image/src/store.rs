@@ -81,7 +81,8 @@ impl ImageStore {
 
     /// Reports what has happened to an image, with its labels if it still exists. Locks the store.
     pub fn report(&self, action: &str, id: impl ToString, name: impl ToString) {
-        let (id, name) = (id.to_string(), name.to_string());
+        let id = id.to_string();
+        let name = name.to_string();
         let config = self.resolve(&id).and_then(|image| self.config(&image));
         let mut attributes = config.map(|config| config.labels).unwrap_or_default();
         // These labels mark the events of tasks, which more users may read.
@@ -132,8 +133,8 @@ impl ImageStore {
                 staged.insert(digest, layer);
             }
         }
-        let images: Vec<NewImage> = images.into_iter().map(|it| it.image).collect();
-        let names: Vec<_> = images.iter().map(|it| (it.id, it.names.clone())).collect();
+        let images: Vec<NewImage> = images.into_iter().map(|entry| entry.image).collect();
+        let names: Vec<_> = images.iter().map(|image| (image.id, image.names.clone())).collect();
         self.dir.commit(staged.into_values().collect(), images)?;
         for (id, signatures) in signatures {
             self.merge_signatures(&id, signatures)?;
@@ -218,7 +219,8 @@ impl ImageStore {
         let names = database.names_of(id);
         let image = &database.images[&id];
         let digests = image.repo_digests().cloned().collect();
-        let (size_bytes, layers) = (database.bytes_of(image), image.layers.clone());
+        let size_bytes = database.bytes_of(image);
+        let layers = image.layers.clone();
         drop(state);
         let document = self.dir.document(id)?;
         Ok(ImageDetails {
@@ -281,17 +283,23 @@ impl ImageStore {
     /// If the image does not exist or one of its layers is missing on disk.
     pub fn layers(&self, id: &ImageId) -> Result<Vec<PathBuf>, Error> {
         let state = self.dir.state();
-        let image = state.database.images.get(id);
-        let image = image.ok_or_else(|| Error::UnknownImage { name: id.to_string() })?;
+        let image = state
+            .database
+            .images
+            .get(id)
+            .ok_or_else(|| Error::UnknownImage { name: id.to_string() })?;
         let mut directories = Vec::new();
         for &layer in image.layers.iter().rev() {
             let path = self.dir.layer(layer).join(FILES);
             if directories.contains(&path) {
                 continue;
             }
-            let record = state.database.layers.get(&layer);
-            let record = record.filter(|_| path.is_dir());
-            let record = record.ok_or(Error::LayerMissing { image: *id, layer })?;
+            let record = state
+                .database
+                .layers
+                .get(&layer)
+                .filter(|_| path.is_dir())
+                .ok_or(Error::LayerMissing { image: *id, layer })?;
             directories.push(path);
             if record.is_opaque {
                 break;
@@ -353,7 +361,8 @@ impl ImageStore {
         in_use: &dyn Fn(&ImageId) -> bool,
     ) -> Result<Removed, Error> {
         let state = self.dir.state();
-        let (mut database, before) = (state.database.clone(), state.database.clone());
+        let mut database = state.database.clone();
+        let before = state.database.clone();
         let removed = database.remove(name_or_id, force, in_use)?;
         self.dir.shrink(state, database)?;
         self.report_removal(&removed, &before);
@@ -370,7 +379,8 @@ impl ImageStore {
         in_use: &dyn Fn(&ImageId) -> bool,
     ) -> Result<(Removed, u64), Error> {
         let state = self.dir.state();
-        let (mut database, before) = (state.database.clone(), state.database.clone());
+        let mut database = state.database.clone();
+        let before = state.database.clone();
         let mut removed = Removed::default();
         let ids: Vec<ImageId> = database.images.keys().copied().collect();
         for id in ids {
@@ -393,7 +403,9 @@ impl ImageStore {
             let layers = database.images.get(id).map(|image| &image.layers);
             layers.into_iter().flatten().any(|layer| {
                 let record = database.layers.get(layer);
-                record.and_then(|record| record.archive).is_some_and(|it| it.digest == archive)
+                record
+                    .and_then(|record| record.archive)
+                    .is_some_and(|known| known.digest == archive)
             })
         };
         let names = database.names.iter().filter(|(_, id)| has_layer(id));
@@ -403,11 +415,17 @@ impl ImageStore {
     /// Disk space of the layers of all images, and of those that only images need which are not in use, in bytes.
     pub fn disk_usage(&self, in_use: &dyn Fn(&ImageId) -> bool) -> (u64, u64) {
         let state = self.dir.state();
-        let used = state.database.images.iter().filter(|(id, _)| in_use(id));
-        let used: BTreeSet<&Digest> = used.flat_map(|(_, image)| &image.layers).collect();
-        let (mut all, mut reclaimable) = (0, 0);
-        let listed = state.database.images.values();
-        let listed: BTreeSet<&Digest> = listed.flat_map(|image| &image.layers).collect();
+        let used: BTreeSet<&Digest> = state
+            .database
+            .images
+            .iter()
+            .filter(|(id, _)| in_use(id))
+            .flat_map(|(_, image)| &image.layers)
+            .collect();
+        let mut all = 0;
+        let mut reclaimable = 0;
+        let listed: BTreeSet<&Digest> =
+            state.database.images.values().flat_map(|image| &image.layers).collect();
         let layers = state.database.layers.iter();
         for (layer, record) in layers.filter(|(layer, _)| listed.contains(layer)) {
             all += record.disk_bytes();
@@ -431,14 +449,18 @@ impl ImageStore {
     /// Images that no container has used for some time, starting with the one that was unused for
     /// longest.
     pub fn unused_for(&self, duration: Duration) -> Vec<ImageSummary> {
-        let images = self.list().into_iter().filter_map(|image| {
-            let configuration = self.dir.blob(image.id.0).metadata();
-            let used = configuration.and_then(|metadata| metadata.modified());
-            let used = used.unwrap_or(SystemTime::UNIX_EPOCH);
-            let is_recent = used.elapsed().is_ok_and(|elapsed| elapsed < duration);
-            (!is_recent).then_some((used, image))
-        });
-        let mut images: Vec<_> = images.collect();
+        let mut images: Vec<_> = self
+            .list()
+            .into_iter()
+            .filter_map(|image| {
+                let configuration = self.dir.blob(image.id.0).metadata();
+                let used = configuration
+                    .and_then(|metadata| metadata.modified())
+                    .unwrap_or(SystemTime::UNIX_EPOCH);
+                let is_recent = used.elapsed().is_ok_and(|elapsed| elapsed < duration);
+                (!is_recent).then_some((used, image))
+            })
+            .collect();
         images.sort_by_key(|(used, image)| (*used, image.id));
         images.into_iter().map(|(_, image)| image).collect()
     }

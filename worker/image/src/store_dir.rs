@@ -138,7 +138,7 @@ impl StoreDir {
                 database.layers.insert(layer.digest, layer.record);
             }
         }
-        database.unsynced.add(layers.iter().map(|it| it.digest));
+        database.unsynced.add(layers.iter().map(|layer| layer.digest));
         state.commits += 1;
         for image in &mut images {
             if image.manifests.is_empty() {

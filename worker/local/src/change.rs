@@ -28,7 +28,8 @@ pub struct StopOptions {
 impl LocalContainers {
     /// Stops a container, and kills it after the grace period. Returns false if it neither runs nor restarts.
     pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let stopped = async move {
             let was_running = this.stop_entry(&entry, options).await?;
             entry.confirm().await.map(|()| was_running)
@@ -38,7 +39,8 @@ impl LocalContainers {
 
     /// Stops a container if it runs, and starts it.
     pub async fn restart(&self, key: &str, options: StopOptions) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let restarted = async move {
             entry.is_restarted.store(true, Ordering::Relaxed);
             let was_running = this.stop_entry(&entry, options).await?;
@@ -97,12 +99,14 @@ impl LocalContainers {
     /// Sends a signal to a running container. SIGKILL and the container's stop signal prevent that it starts
     /// again.
     pub async fn kill(&self, key: &str, signal: Signal) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let killed = async move {
             let container = entry.get();
             let is_end = signal == Signal::KILL || signal == container.stop_signal();
             let stop = async || {
-                let (signal, grace) = (Some(signal), None);
+                let signal = Some(signal);
+                let grace = None;
                 let stopped = this.stop_entry(&entry, StopOptions { signal, grace });
                 stopped.await?;
                 entry.confirm().await
@@ -135,17 +139,15 @@ impl LocalContainers {
                 entry.ended(&container).await;
                 entry.confirm().await?;
             }
-            match is_too_late() {
-                true => stop().await,
-                false => Ok(()),
-            }
+            if is_too_late() { stop().await } else { Ok(()) }
         };
         self.complete(killed).await
     }
 
     /// Stops or continues all processes of a running container.
     pub async fn pause(&self, key: &str, is_paused: bool) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let paused = async move {
             let _busy = entry.busy.lock().await;
             let container = entry.get();
@@ -172,7 +174,9 @@ impl LocalContainers {
 
     /// Changes the name of a container.
     pub async fn rename(&self, key: &str, name: &str) -> Result<(), Error> {
-        let (this, entry, name) = (self.clone(), self.entry(key)?, names::parse(name)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
+        let name = names::parse(name)?;
         let renamed = async move {
             let _busy = entry.busy.lock().await;
             let before = entry.get().name.clone();
@@ -219,7 +223,9 @@ impl LocalContainers {
         let parts = link.trim_start_matches('/').split_once('/');
         let malformed = || Error::Invalid(format!("invalid link {link}: use CONTAINER/ALIAS"));
         let (key, alias) = parts.ok_or_else(malformed)?;
-        let (this, entry, alias) = (self.clone(), self.entry(key)?, format!(":{alias}"));
+        let this = self.clone();
+        let entry = self.entry(key)?;
+        let alias = format!(":{alias}");
         let missing = Error::Invalid(format!("container {key} has no link {}", &alias[1..]));
         let unlinked = async move {
             let _busy = entry.busy.lock().await;
@@ -227,10 +233,7 @@ impl LocalContainers {
                 let links = &mut container.spec.links;
                 let before = links.len();
                 links.retain(|link| !link.ends_with(&alias));
-                match links.len() < before {
-                    true => Ok(()),
-                    false => Err(missing),
-                }
+                if links.len() < before { Ok(()) } else { Err(missing) }
             };
             entry.save(remove).await?;
             let container = entry.get();
@@ -246,9 +249,10 @@ impl LocalContainers {
         container: &LocalContainer,
     ) -> Result<Option<Container>, Error> {
         let runtime = self.shared.executor.runtime();
-        match container.is_running() {
-            true => Ok(runtime.attach(container.id.as_str()).await?),
-            false => Ok(None),
+        if container.is_running() {
+            Ok(runtime.attach(container.id.as_str()).await?)
+        } else {
+            Ok(None)
         }
     }
 }

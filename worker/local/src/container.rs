@@ -161,9 +161,10 @@ impl LocalContainer {
         let mut text = serde_json::to_vec(self)?;
         text.resize(text.len() + PADDING_BYTES, b' ');
         // After a crash of the machine, a container that is removed at its end has ended.
-        match is_durable && !self.spec.auto_remove {
-            true => files::replace(path, &text),
-            false => files::replace_volatile(path, &text),
+        if is_durable && !self.spec.auto_remove {
+            files::replace(path, &text)
+        } else {
+            files::replace_volatile(path, &text)
         }
     }
 
@@ -171,13 +172,13 @@ impl LocalContainer {
     /// from the first difference are written: the status is at the end. Blocks.
     pub(crate) fn overwrite(&self, path: &Path) -> io::Result<()> {
         let mut file = std::fs::File::options().read(true).write(true).open(path)?;
-        let (mut old, mut new) = (Vec::new(), serde_json::to_vec(self)?);
+        let mut old = Vec::new();
+        let mut new = serde_json::to_vec(self)?;
         file.read_to_end(&mut old)?;
         // If the file cannot grow, its content remains valid.
         file.write_all(&vec![b' '; new.len().saturating_sub(old.len())])?;
         new.resize(new.len().max(old.trim_ascii_end().len()), b' ');
-        let same = old.iter().zip(&new).take_while(|(old, new)| old == new);
-        let same = same.count();
+        let same = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
         file.write_all_at(&new[same..], same as u64)?;
         file.sync_data()
     }

@@ -53,7 +53,8 @@ impl LocalContainers {
         tasks: &Arc<TaskGroup>,
     ) -> Result<Self, Error> {
         files::create_private_dir(dir).map_err(failed_to("create", dir))?;
-        let (mut index, unwritten) = (Index::default(), Arc::default());
+        let mut index = Index::default();
+        let unwritten = Arc::default();
         let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
         for entry in entries {
             let path = entry.map_err(failed_to("read", dir))?.path();
@@ -136,13 +137,20 @@ impl LocalContainers {
         }
         // Lists also show the containers of tasks, and the user may mean one of them.
         let all = self.shared.executor.container_images().into_keys();
-        let tasks = all.filter(|id| !index.entries.contains_key(id));
-        let tasks: Vec<String> = tasks.map(container_id).filter(is_start).collect();
+        let tasks: Vec<String> = all
+            .filter(|id| !index.entries.contains_key(id))
+            .map(container_id)
+            .filter(is_start)
+            .collect();
         match found[..] {
             [entry] if tasks.is_empty() => Ok(Arc::clone(entry)),
             _ => {
-                let names = found.iter().map(|entry| entry.get().name.clone());
-                let names: Vec<String> = names.chain(tasks).take(CANDIDATES_MAX).collect();
+                let names: Vec<String> = found
+                    .iter()
+                    .map(|entry| entry.get().name.clone())
+                    .chain(tasks)
+                    .take(CANDIDATES_MAX)
+                    .collect();
                 Err(Error::Ambiguous { key: key.to_owned(), candidates: names.join(", ") })
             }
         }

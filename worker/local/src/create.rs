@@ -53,10 +53,10 @@ impl LocalContainers {
         let images = self.shared.executor.images().clone();
         let image_name = spec.task.container.image.clone();
         let found = blocking(move || {
-            let image = images.resolve(&image_name);
-            let image = image.map_err(|_| Error::NoImage(with_tag(&image_name)))?;
-            let config = images.config(&image);
-            let config = config.map_err(|error| Error::Invalid(failure::chain(&error)))?;
+            let image =
+                images.resolve(&image_name).map_err(|_| Error::NoImage(with_tag(&image_name)))?;
+            let config =
+                images.config(&image).map_err(|error| Error::Invalid(failure::chain(&error)))?;
             Ok::<_, Error>((image, config))
         });
         let (image, config) = found.await?;
@@ -86,8 +86,12 @@ impl LocalContainers {
         &self,
         spec: &LocalSpec,
     ) -> std::collections::BTreeMap<String, image::ImageId> {
-        let mounts = spec.task.container.mounts.iter();
-        let mounts = mounts.filter(|mount| mount.kind == types::container_spec::MountKind::Image);
+        let mounts = spec
+            .task
+            .container
+            .mounts
+            .iter()
+            .filter(|mount| mount.kind == types::container_spec::MountKind::Image);
         let names: Vec<String> = mounts.map(|mount| mount.source.clone()).collect();
         if names.is_empty() {
             return [].into();
@@ -111,9 +115,12 @@ impl LocalContainers {
 
     /// Creates everything on disk.
     async fn store(&self, container: LocalContainer) -> Result<(), Error> {
-        let (id, path) = (container.id, self.path(container.id));
-        let (task, networks) = (Arc::new(container.task()), container.networks()?);
-        let (options, image) = (own_options(&container), container.image);
+        let id = container.id;
+        let path = self.path(container.id);
+        let task = Arc::new(container.task());
+        let networks = container.networks()?;
+        let options = own_options(&container);
+        let image = container.image;
         let entry = Entry::new(path, container, Arc::clone(&self.shared.unwritten));
         // Until it is complete, the next daemon removes it.
         let with_volumes = true;
@@ -165,8 +172,13 @@ impl LocalContainers {
                 None => (text.as_str(), false),
             };
             let other = self.entry(key)?.get();
-            let others = other.spec.task.container.mounts.iter();
-            let others = others.filter(|mount| mount.kind != MountKind::Tmpfs);
+            let others = other
+                .spec
+                .task
+                .container
+                .mounts
+                .iter()
+                .filter(|mount| mount.kind != MountKind::Tmpfs);
             for mut mount in others.cloned() {
                 mount.read_only |= is_read_only;
                 // Only the image of the other container fills it.
@@ -283,8 +295,8 @@ fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Ve
         let is_anonymous = own.kind == MountKind::Volume && own.source.is_empty();
         !(is_anonymous && inherited.iter().any(is_inherited))
     });
-    let targets = container.mounts.iter().map(|mount| plain_path(&mount.target));
-    let mut targets: BTreeSet<String> = targets.collect();
+    let mut targets: BTreeSet<String> =
+        container.mounts.iter().map(|mount| plain_path(&mount.target)).collect();
     let declared = image.volumes.iter().map(|target| Mount {
         kind: MountKind::Volume,
         target: clean_path(target).into(),
@@ -352,9 +364,10 @@ mod tests {
         let inherited = vec![mount("theirs", "/data"), mount("shared", "/cache")];
         complete(TaskId::from_number(1), &mut spec, &image, inherited);
         let mounts = &spec.task.container.mounts;
-        let named: Vec<_> = mounts.iter().map(|it| (&*it.target, it.source.len())).collect();
+        let named: Vec<_> =
+            mounts.iter().map(|mount| (&*mount.target, mount.source.len())).collect();
         assert_eq!(named, [("/data/", 4), ("/new", 64), ("/cache", 6), ("/own", 64)]);
-        let is_anonymous = |it: &Mount| it.volume.labels.contains_key(ANONYMOUS_LABEL);
+        let is_anonymous = |mount: &Mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL);
         let anonymous: Vec<_> = mounts.iter().map(is_anonymous).collect();
         assert_eq!(anonymous, [false, true, false, true]);
     }

@@ -192,7 +192,8 @@ impl Entry {
         container: &Arc<LocalContainer>,
         writing: Writing,
     ) -> std::result::Result<(), FileError> {
-        let (path, container) = (self.path.clone(), Arc::clone(container));
+        let path = self.path.clone();
+        let container = Arc::clone(container);
         let written = blocking(move || {
             let mut written = container.write(&path, writing != Writing::Volatile);
             if writing == Writing::Attempted {
@@ -208,11 +209,11 @@ impl Entry {
     pub(crate) async fn remove_file(&self) -> Result<()> {
         let mut is_unwritten = self.writing.lock().await;
         *is_unwritten = false;
-        let (path, is_durable) = (self.path.clone(), !self.get().spec.auto_remove);
+        let path = self.path.clone();
+        let is_durable = !self.get().spec.auto_remove;
         let removed = blocking(move || {
             let dir = path.parent().filter(|_| is_durable);
-            let removed = files::remove(&path);
-            let removed = removed.and_then(|()| dir.map_or(Ok(()), files::sync_dir));
+            let removed = files::remove(&path).and_then(|()| dir.map_or(Ok(()), files::sync_dir));
             removed.map_err(failed_to("remove", &path))
         });
         Ok(removed.await?)

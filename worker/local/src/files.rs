@@ -13,7 +13,8 @@ use crate::{Error, LocalContainers};
 impl LocalContainers {
     /// Prepares a container for copies from and to it, whether it runs, has ended or was never started.
     pub async fn files(&self, container: Container) -> Result<ContainerFiles, Error> {
-        let (this, entry) = (self.clone(), self.entry(container.id())?);
+        let this = self.clone();
+        let entry = self.entry(container.id())?;
         entry.resumed().await;
         if entry.get().is_running() {
             return Ok(container.into());
@@ -27,7 +28,8 @@ impl LocalContainers {
             // Only once, because it waits for all copies to the container.
             let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
             let is_new = stopped.status.started_at == 0 && !is_prepared;
-            let (executor, task) = (&this.shared.executor, Arc::new(stopped.task()));
+            let executor = &this.shared.executor;
+            let task = Arc::new(stopped.task());
             let files = repeated(|| executor.local_files(&task, stopped.image, is_new)).await?;
             entry.is_prepared.store(true, Ordering::Relaxed);
             Ok(files)

@@ -20,7 +20,8 @@ impl LocalContainers {
         restart: Option<RestartPolicy>,
         change: impl FnOnce(&mut ResourceRequirements, &mut Option<u64>) + Send + 'static,
     ) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let updated = async move {
             let _busy = entry.busy.lock().await;
             let before = entry.get();
@@ -75,7 +76,8 @@ impl LocalContainers {
     }
 
     async fn apply_update(&self, entry: &Entry, after: LocalContainer) -> Result<(), Error> {
-        let (executor, before) = (&self.shared.executor, entry.get());
+        let executor = &self.shared.executor;
+        let before = entry.get();
         let changes_cgroup = before.is_running();
         let applied = async {
             if changes_cgroup {
@@ -104,7 +106,8 @@ impl LocalContainers {
         &self,
         container: &mut LocalContainer,
     ) -> Result<Vec<Unsupported>, Error> {
-        let (executor, options) = (&self.shared.executor, own_options(container));
+        let executor = &self.shared.executor;
+        let options = own_options(container);
         let tried = executor.try_local_limits(container.task(), &options).await;
         let unsupported = tried.map_err(|error| Error::Invalid(error.to_string()))?;
         for limit in &unsupported {

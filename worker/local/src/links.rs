@@ -126,7 +126,8 @@ impl LocalContainers {
                 continue;
             };
             if has_variables {
-                let (images, image) = (self.shared.executor.images().clone(), other.image);
+                let images = self.shared.executor.images().clone();
+                let image = other.image;
                 let config = blocking(move || images.config(&image)).await;
                 let link =
                     variables::Link { owner: &container.name, alias, address: entry.address };

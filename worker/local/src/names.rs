@@ -61,10 +61,7 @@ pub(crate) fn parse(name: &str) -> Result<String, Error> {
     let is_valid = (2..=BYTES_MAX).contains(&plain.len())
         && plain.starts_with(|first: char| first.is_ascii_alphanumeric())
         && plain.bytes().all(fits);
-    match is_valid {
-        true => Ok(plain.to_owned()),
-        false => Err(Error::InvalidName(name.to_owned())),
-    }
+    if is_valid { Ok(plain.to_owned()) } else { Err(Error::InvalidName(name.to_owned())) }
 }
 
 #[cfg(test)]

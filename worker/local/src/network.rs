@@ -26,7 +26,8 @@ impl LocalContainer {
         if self.is_running() {
             return Ok(vec![]);
         }
-        let (present, added) = (self.networks()?, &self.status.added_networks);
+        let present = self.networks()?;
+        let added = &self.status.added_networks;
         let keys = spec.networks.iter().map(|endpoint| endpoint.network.clone());
         Ok(keys.filter(|key| added.contains(key) || !present.has_network(key)).collect())
     }
@@ -92,7 +93,8 @@ impl LocalContainers {
         + Send
         + 'static,
     ) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let changed = async move {
             let _busy = entry.busy.lock().await;
             let before = entry.get();
@@ -113,7 +115,8 @@ impl LocalContainers {
             if changed.is_err()
                 && let Err(error) = this.adjust(&before).await
             {
-                let (name, error) = (&before.name, failure::chain(&error));
+                let name = &before.name;
+                let error = failure::chain(&error);
                 tracing::warn!(
                     container = name,
                     error,
@@ -156,7 +159,8 @@ impl LocalContainers {
 
     /// Applies the networks of a container, also if it runs.
     pub(crate) async fn adjust(&self, container: &LocalContainer) -> Result<(), Error> {
-        let (executor, task) = (&self.shared.executor, container.task());
+        let executor = &self.shared.executor;
+        let task = container.task();
         let old = executor.own_hosts(&task);
         executor.networks().set_container(container.id, container.networks()?);
         if let Some(running) = self.running_container(container).await? {

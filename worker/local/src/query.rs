@@ -83,14 +83,16 @@ impl LocalContainers {
             .map_err(selection::Error::from)
             .and_then(|filters| prune::Selection::new(filters, now))
             .map_err(|error| Error::Invalid(error.to_string()))?;
-        let (mut removed, mut reclaimed_bytes) = (vec![], 0);
+        let mut removed = vec![];
+        let mut reclaimed_bytes = 0;
         for container in self.list() {
             let is_stopped =
                 matches!(container.state(), State::Created | State::Exited | State::Dead);
             if !is_stopped || !self.is_selected(&container, &selection).await {
                 continue;
             }
-            let (this, id) = (self.clone(), container.id);
+            let this = self.clone();
+            let id = container.id;
             let size = blocking(move || this.size(id)).await;
             match self.remove(container.id.as_str(), false, false).await {
                 Ok(()) => {
@@ -111,7 +113,8 @@ impl LocalContainers {
         container: &LocalContainer,
         selection: &prune::Selection<'_>,
     ) -> bool {
-        let (images, image) = (self.shared.executor.images().clone(), container.image);
+        let images = self.shared.executor.images().clone();
+        let image = container.image;
         let config = blocking(move || images.config(&image)).await;
         if config.is_err() && selection.filters().values("label!").next().is_some() {
             // The unreadable image may have a label that protects the container.

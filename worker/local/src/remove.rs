@@ -18,20 +18,23 @@ const END_MAX: Duration = Duration::from_secs(10);
 impl LocalContainers {
     /// Removes a container with its files, and its unnamed volumes if requested. `force` kills it if it runs.
     pub async fn remove(&self, key: &str, force: bool, with_volumes: bool) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let removal = async move { this.remove_entry(&entry, force, with_volumes).await };
         self.complete(removal).await
     }
 
     /// Removes a container in the background, because it has ended.
     pub(crate) fn discard(&self, entry: &Arc<Entry>) {
-        let (this, entry) = (self.clone(), Arc::clone(entry));
+        let this = self.clone();
+        let entry = Arc::clone(entry);
         self.spawn("removal of a container", async move {
             match this.remove_entry(&entry, true, true).await {
                 // A user removes it.
                 Ok(()) | Err(Error::Removing(_)) => {}
                 Err(error) => {
-                    let (name, error) = (&entry.get().name, failure::chain(&error));
+                    let name = &entry.get().name;
+                    let error = failure::chain(&error);
                     tracing::error!(
                         container = name,
                         error,

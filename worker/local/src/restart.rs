@@ -31,10 +31,7 @@ pub(crate) fn is_due_with_daemon(policy: RestartPolicy, status: &Status) -> bool
 
 /// The delay before the next run, after a run of this duration.
 pub(crate) fn next_delay(last: Duration, run: Duration) -> Duration {
-    match run >= STABLE_AFTER {
-        true => DELAY_MIN,
-        false => (last * 2).clamp(DELAY_MIN, DELAY_MAX),
-    }
+    if run >= STABLE_AFTER { DELAY_MIN } else { (last * 2).clamp(DELAY_MIN, DELAY_MAX) }
 }
 
 #[cfg(test)]

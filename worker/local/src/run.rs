@@ -32,7 +32,8 @@ pub struct PreparedRun {
 impl LocalContainers {
     /// Starts a container. Returns false if it already runs, or waits for its restart.
     pub async fn start(&self, key: &str) -> Result<bool, Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
+        let this = self.clone();
+        let entry = self.entry(key)?;
         let started = self.complete(async move { this.start_entry(&entry).await });
         started.await
     }

@@ -91,10 +91,8 @@ impl LocalContainers {
     async fn running(&self, key: &str) -> Result<runtime::Container, Error> {
         let other = self.entry(key)?.get();
         let runtime = self.shared.executor.runtime();
-        let found = match other.is_running() {
-            true => runtime.attach(other.id.as_str()).await?,
-            false => None,
-        };
+        let found =
+            if other.is_running() { runtime.attach(other.id.as_str()).await? } else { None };
         found.ok_or_else(|| Error::Conflict {
             name: other.name.clone(),
             problem: "is not running, but its namespaces are needed: start it first",

@@ -55,7 +55,8 @@ impl LocalContainers {
 
     async fn resume_entry(&self, entry: &Arc<Entry>) -> Result<(), Error> {
         let container = entry.get();
-        let (status, policy) = (&container.status, container.spec.restart);
+        let status = &container.status;
+        let policy = container.spec.restart;
         if let Goal::Removed { with_volumes } = status.goal {
             return self.remove_entry(entry, true, with_volumes).await;
         }
@@ -102,7 +103,8 @@ impl LocalContainers {
             Phase::Running => self.supervise(entry, controller),
         }
         if container.status.goal == Goal::Stopped {
-            let (this, entry) = (self.clone(), Arc::clone(entry));
+            let this = self.clone();
+            let entry = Arc::clone(entry);
             self.spawn("container", async move {
                 if let Err(error) = this.stop_entry(&entry, StopOptions::default()).await {
                     log(&entry, &error);
@@ -114,7 +116,8 @@ impl LocalContainers {
 
     /// Waits for the end of a run in the background.
     pub(crate) fn supervise(&self, entry: &Arc<Entry>, controller: Arc<dyn Controller>) {
-        let (this, entry) = (self.clone(), Arc::clone(entry));
+        let this = self.clone();
+        let entry = Arc::clone(entry);
         let is_adopted = entry.get().status.activity == Activity::Resuming;
         self.spawn("container", async move {
             let ended = async {
@@ -136,7 +139,8 @@ impl LocalContainers {
 
     /// Reports processes that the kernel kills for lack of memory while the container continues.
     async fn watch_memory(&self, entry: &Entry, is_adopted: bool) -> Infallible {
-        let (runtime, id) = (self.shared.executor.runtime(), entry.get().id);
+        let runtime = self.shared.executor.runtime();
+        let id = entry.get().id;
         let Ok(Some(found)) = runtime.attach(id.as_str()).await else {
             return std::future::pending().await;
         };
@@ -164,13 +168,17 @@ impl LocalContainers {
         let run = Duration::from_nanos(run);
         let executor = &self.shared.executor;
         executor.report_unmounts(container.id);
-        let die = executor.event(&container.task(), Some(container.image), "die");
-        let die = die.with("exitCode", exit.code).with("execDuration", run.as_secs());
+        let die = executor
+            .event(&container.task(), Some(container.image), "die")
+            .with("exitCode", exit.code)
+            .with("execDuration", run.as_secs());
         let is_killed = entry.is_killed.load(Ordering::Relaxed);
         let ended = |container: &mut LocalContainer| {
-            let (policy, status) = (container.spec.restart, &mut container.status);
+            let policy = container.spec.restart;
+            let status = &mut container.status;
             status.finished_at = exit.finished_at_ns;
-            (status.is_running, status.is_paused) = (false, false);
+            status.is_running = false;
+            status.is_paused = false;
             status.ports.clear();
             status.exit = Exit {
                 code: exit.code,
@@ -245,6 +253,7 @@ impl LocalContainers {
 }
 
 fn log(entry: &Arc<Entry>, error: &Error) {
-    let (name, error) = (&entry.get().name, failure::chain(error));
+    let name = &entry.get().name;
+    let error = failure::chain(error);
     tracing::error!(container = name, error, "failed to continue with a container");
 }

@@ -228,7 +228,7 @@ async fn names_and_prefixes_select_one_container() {
     let local = node.local();
     let creations = (0..8).map(|_| local.create("same", spec("true")));
     let created = futures::future::join_all(creations).await;
-    let mut ids: Vec<_> = created.iter().flatten().map(|it| it.id.clone()).collect();
+    let mut ids: Vec<_> = created.iter().flatten().map(|container| container.id.clone()).collect();
     assert_eq!(ids.len(), 1, "{created:?}");
     let conflict = created.into_iter().find_map(Result::err).unwrap();
     assert!(conflict.to_string().contains("is already in use by container"), "{conflict}");

@@ -35,7 +35,8 @@ pub(crate) fn set_up(
         }
         let mut socket = Socket::open()?;
         let links = observe::links(&mut socket)?;
-        let (mut steps, mut indices) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut indices = Vec::new();
         // Kernels without IPv6 support reject its addresses.
         let has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
@@ -63,7 +64,7 @@ fn add(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
 
 /// Removes interfaces on devices of the node. The others disappear with their host side.
 pub(crate) fn remove(namespace: &OwnedFd, interfaces: &[&Interface]) -> io::Result<()> {
-    let names = interfaces.iter().map(|it| LinkName::existing(&it.name));
+    let names = interfaces.iter().map(|interface| LinkName::existing(&interface.name));
     let requests: Vec<Request> = names.map(|name| message::delete_link(&name)).collect();
     // A program of the container may have removed one.
     namespace::inside(namespace, || Socket::open()?.execute(&requests).map(drop))
@@ -99,7 +100,7 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     };
-    let has_ipv6 = interface.all_addresses().any(|it| it.addr().is_ipv6());
+    let has_ipv6 = interface.all_addresses().any(|address| address.addr().is_ipv6());
     // No autoconfigured addresses, as in Docker.
     set(&format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     if has_ipv6 {

@@ -52,7 +52,7 @@ impl Deletions {
         self.0.retain(|thread| !thread.is_finished());
         let surplus = self.0.len().saturating_sub(count);
         // They do not panic.
-        self.0.drain(..surplus).for_each(|it| drop(it.join()));
+        self.0.drain(..surplus).for_each(|thread| drop(thread.join()));
     }
 }
 
@@ -75,9 +75,11 @@ mod tests {
             return;
         }
         let namespace = Namespace::new().unwrap();
-        let (old, missing) = (LinkName::existing("old"), LinkName::existing("missing"));
+        let old = LinkName::existing("old");
+        let missing = LinkName::existing("missing");
         let replace = || {
-            let (mut socket, mut deletions) = (Socket::open()?, Deletions::default());
+            let mut socket = Socket::open()?;
+            let mut deletions = Deletions::default();
             for _ in 0..2 * THREADS_MAX {
                 deletions.delete(&mut socket, &[&missing, &old])?;
                 assert!(observe::index_of(&mut socket, &old).is_err());

@@ -120,14 +120,14 @@ pub(crate) fn additions(inputs: DesiredInputs<'_>, known: &KernelState) -> Optio
         link.kind == LinkKind::Bridge && known.links.contains_key(name)
     };
     added.links.retain(|name, link| !is_known(name, link));
-    added.addresses.retain(|it| !known.addresses.contains(it));
+    added.addresses.retain(|address| !known.addresses.contains(address));
     let is_new_port = |(name, link): (&LinkName, &Link)| {
         link.kind == LinkKind::Veth && !known.links.contains_key(name)
     };
     let macs: BTreeSet<Mac> = added.port_macs.iter().map(|(_, mac)| *mac).collect();
     let only_adds = added.links.iter().all(is_new_port)
         && added.addresses.is_empty()
-        && !added.neighbors.keys().any(|it| known.neighbors.contains_key(it))
+        && !added.neighbors.keys().any(|key| known.neighbors.contains_key(key))
         && !known.port_macs.iter().any(|(_, mac)| macs.contains(mac));
     only_adds.then_some(added)
 }
@@ -202,9 +202,12 @@ fn vxlan_devices(
 ) {
     let locals: BTreeSet<IpAddr> = remotes.iter().map(|remote| remote.local).collect();
     let subnets = network.subnets.iter();
-    let guarded = subnets.filter(|subnet| match network.spec.encrypted {
-        true => inputs.encryption.is_ready(subnet.vni),
-        false => inputs.guarded.contains(&subnet.vni),
+    let guarded = subnets.filter(|subnet| {
+        if network.spec.encrypted {
+            inputs.encryption.is_ready(subnet.vni)
+        } else {
+            inputs.guarded.contains(&subnet.vni)
+        }
     });
     for (subnet, local) in guarded.flat_map(|one| locals.iter().map(move |at| (one, at))) {
         let kind = LinkKind::Vxlan { vni: subnet.vni, port, local: *local };

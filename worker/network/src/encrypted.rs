@@ -47,7 +47,8 @@ pub(crate) fn encrypted_networks(inputs: DesiredInputs<'_>) -> EncryptedNetworks
 /// Returns the desired tunnels without the node's keys. Excludes networks whose plaintext the
 /// packet filter does not block yet.
 pub(crate) fn tunnel_desired(inputs: DesiredInputs<'_>) -> DesiredTunnels {
-    let (mut networks, mut peers) = (Vec::new(), BTreeSet::new());
+    let mut networks = Vec::new();
+    let mut peers = BTreeSet::new();
     let encrypted = inputs.overlays().into_iter().filter(|network| network.spec.encrypted);
     for network in encrypted {
         let mtu = inputs.mtu(Some(network.id), requested_mtu(network));
@@ -77,9 +78,8 @@ pub(crate) fn tunnel_senders(inputs: DesiredInputs<'_>) -> BTreeMap<u32, BTreeSe
     let overlays = inputs.overlays().into_iter();
     for network in overlays.filter(|network| network.spec.encrypted) {
         let remotes = remote_endpoints(inputs, network);
-        let remotes = remotes.iter();
-        let remotes = remotes.map(|remote| (tunnel_address(remote.peer), remote.mac));
-        let remotes: BTreeSet<_> = remotes.collect();
+        let remotes: BTreeSet<_> =
+            remotes.iter().map(|remote| (tunnel_address(remote.peer), remote.mac)).collect();
         // As above, they send to all subnets.
         let subnets = network.subnets.iter();
         senders.extend(subnets.map(|subnet| (subnet.vni, remotes.clone())));
@@ -116,8 +116,11 @@ fn neighbors(inputs: DesiredInputs<'_>, network: &Network) -> Vec<NeighborEntry>
 }
 
 fn peer_nodes(view: &NetworkInputs, indices: &BTreeSet<u32>) -> Vec<PeerNode> {
-    let peers = view.endpoints.peers.values();
-    let peers = peers.filter(|peer| peer.node != view.node && indices.contains(&peer.index));
+    let peers = view
+        .endpoints
+        .peers
+        .values()
+        .filter(|peer| peer.node != view.node && indices.contains(&peer.index));
     peers
         .filter_map(|peer| {
             let (_, address) = path(&view.data_path, &peer.data_path)?;

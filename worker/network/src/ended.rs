@@ -29,8 +29,10 @@ impl EndedEndpoints {
     pub(crate) fn update(&mut self, view: &NetworkInputs) -> BTreeSet<Endpoint> {
         let existing: BTreeMap<Endpoint, TaskId> = existing(view).collect();
         let before = std::mem::take(&mut self.existing).into_iter();
-        let ended = before.filter(|(endpoint, task)| existing.get(endpoint) != Some(task));
-        let ended: BTreeSet<Endpoint> = ended.map(|(endpoint, _)| endpoint).collect();
+        let ended: BTreeSet<Endpoint> = before
+            .filter(|(endpoint, task)| existing.get(endpoint) != Some(task))
+            .map(|(endpoint, _)| endpoint)
+            .collect();
         self.refused.extend(&ended);
         self.refused.retain(|one| !existing.contains_key(one));
         let excess = self.refused.len().saturating_sub(REFUSED_MAX);
@@ -57,8 +59,7 @@ impl EndedEndpoints {
 
 fn existing(view: &NetworkInputs) -> impl Iterator<Item = (Endpoint, TaskId)> {
     let is_up = |node| view.endpoints.peers.get(node).is_none_or(|peer| peer.alive);
-    let tasks = view.endpoints.tasks.values();
-    let tasks = tasks.filter(move |task| is_up(&task.node));
+    let tasks = view.endpoints.tasks.values().filter(move |task| is_up(&task.node));
     let attachments = tasks.flat_map(|task| task.attachments.iter().map(|one| (task.task, one)));
     attachments.flat_map(|(task, one)| {
         let addresses = one.addresses.iter();
@@ -166,14 +167,15 @@ mod tests {
     fn all_connections_are_reset_if_many_tasks_end_together() {
         let mut inputs = view(&[1], true, true);
         let endpoint = inputs.endpoints.tasks.values().next().unwrap();
-        let tasks = (0..2 * REFUSED_MAX as u128).map(|number| {
-            let mut task = TaskEndpoint::clone(endpoint);
-            task.task = TaskId::from_number(number);
-            let address = IpAddr::from([10, 1, (number >> 8) as u8, number as u8]);
-            task.attachments[0].addresses = vec![ipnet::IpNet::new(address, 16).unwrap()];
-            (task.task, Arc::new(task))
-        });
-        let tasks: BTreeMap<_, _> = tasks.collect();
+        let tasks: BTreeMap<_, _> = (0..2 * REFUSED_MAX as u128)
+            .map(|number| {
+                let mut task = TaskEndpoint::clone(endpoint);
+                task.task = TaskId::from_number(number);
+                let address = IpAddr::from([10, 1, (number >> 8) as u8, number as u8]);
+                task.attachments[0].addresses = vec![ipnet::IpNet::new(address, 16).unwrap()];
+                (task.task, Arc::new(task))
+            })
+            .collect();
         Arc::make_mut(&mut inputs.endpoints).tasks = tasks;
         let mut tracked = EndedEndpoints::default();
         tracked.update(&inputs);

@@ -90,10 +90,11 @@ impl BalancerInputs {
     /// Virtual IPs for a container: services on its networks, and its DNS server.
     pub(crate) fn inside(&self, sandbox: &Sandbox) -> Services {
         let networks = sandbox.interfaces.iter().filter_map(|one| one.network);
-        let services = networks.filter_map(|network| self.by_network.get(&network));
-        let services = services.flatten();
-        let mut services: Services =
-            services.map(|(frontend, to)| (*frontend, to.clone())).collect();
+        let mut services: Services = networks
+            .filter_map(|network| self.by_network.get(&network))
+            .flatten()
+            .map(|(frontend, to)| (*frontend, to.clone()))
+            .collect();
         if sandbox.has_dns() {
             let responses = Backend::new(NAMES_ADDRESS).with_port(NAMES_PORT);
             for protocol in [nft::Protocol::Udp, nft::Protocol::Tcp] {

@@ -123,11 +123,14 @@ fn admit(interfaces: &BTreeSet<String>, trusted: &mut BTreeSet<String>) -> io::R
     // Only firewalls with a table here count: that of another network namespace may answer too.
     let firewalls = nft::foreign::firewalls().map_err(io::Error::other)?;
     let programs = iptables::programs(firewalls).into_iter();
-    let mut results: Vec<_> = programs.map(|it| iptables::admit(&it, interfaces)).collect();
+    let mut results: Vec<_> =
+        programs.map(|program| iptables::admit(&program, interfaces)).collect();
     // The program of firewalld is slow, and most changes, such as those of fail2ban, do not concern us.
     let is_known = |name: &String| nft::foreign::firewalld_knows(name.trim_end_matches('+'));
-    let is_current =
-        || trusted == interfaces && trusted.iter().all(|it| is_known(it).unwrap_or(false));
+    let is_current = || {
+        trusted == interfaces
+            && trusted.iter().all(|interface| is_known(interface).unwrap_or(false))
+    };
     if firewalls.has_firewalld && !is_current() {
         results.push(firewalld::admit(interfaces, trusted));
     }
@@ -160,7 +163,7 @@ pub fn closed_ports(ports: &[String], callers: Callers) -> Option<(Firewall, Vec
     let closed = |is_open: &dyn Fn(&str, u16) -> bool| {
         let is_closed = |port: &&String| {
             let (number, protocol) = port.split_once('/').unwrap_or_default();
-            number.parse().is_ok_and(|it| !is_open(protocol, it))
+            number.parse().is_ok_and(|port| !is_open(protocol, port))
         };
         ports.iter().filter(is_closed).cloned().collect()
     };

@@ -37,7 +37,7 @@ pub(crate) fn settings() -> KernelSettings {
 /// firewall permits over IPv4 and IPv6: if an administrator has just disabled forwarding, that is still
 /// everything, and the node would be an open router until the next pass.
 pub(crate) fn enable_forwarding(has_ipv6: bool, allowed: [&Forwarding; 2]) -> io::Result<()> {
-    let [guards_v4, guards_v6] = allowed.map(|it| *it != Forwarding::Everything);
+    let [guards_v4, guards_v6] = allowed.map(|forwarding| *forwarding != Forwarding::Everything);
     if guards_v4 && read(IPV4, "all", "forwarding")? == OFF {
         set_forwarding_v4(BY_DAEMON)?;
     }
@@ -141,7 +141,8 @@ impl Parameters {
     /// Makes a new interface ignore addresses and routes that containers announce. Must be called
     /// before the interface is up.
     pub(crate) fn protect(&self, interface: &LinkName, is_bridge: bool) -> io::Result<()> {
-        let (name, flags) = (interface.as_str(), OFlags::WRONLY | OFlags::CLOEXEC);
+        let name = interface.as_str();
+        let flags = OFlags::WRONLY | OFlags::CLOEXEC;
         let open = |all| openat(all, format!("{name}/accept_ra"), flags, Mode::empty()).ok();
         match self.0.as_ref().and_then(open) {
             Some(parameter) => File::from(parameter).write_all(OFF.as_bytes())?,

@@ -74,8 +74,7 @@ impl NetworkInputs {
             let network = self.endpoints.networks.get(id);
             *derived = network.and_then(|network| configured(network, networks.values()));
         }
-        let networks = networks.iter();
-        let networks = networks.map(|(id, network)| (*id, Some(Arc::clone(network))));
+        let networks = networks.iter().map(|(id, network)| (*id, Some(Arc::clone(network))));
         inputs.derived.extend(networks);
         Arc::new(inputs)
     }

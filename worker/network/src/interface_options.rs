@@ -37,9 +37,12 @@ impl InterfaceOptions {
                  letters, digits, '_', '.' and '-'"
             ));
         }
-        let sysctls = options.get(SYSCTLS_OPTION).into_iter();
-        let sysctls = sysctls.flat_map(|list| list.split(',')).map(sysctl);
-        let sysctls = sysctls.collect::<Result<_, _>>()?;
+        let sysctls = options
+            .get(SYSCTLS_OPTION)
+            .into_iter()
+            .flat_map(|list| list.split(','))
+            .map(sysctl)
+            .collect::<Result<_, _>>()?;
         Ok(Self { name, sysctls })
     }
 }

@@ -176,8 +176,8 @@ mod tests {
     fn listening_program_is_found_by_port() {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("0.0.0.0:0").unwrap();
-        let (tcp_port, udp_port) =
-            (tcp.local_addr().unwrap().port(), udp.local_addr().unwrap().port());
+        let tcp_port = tcp.local_addr().unwrap().port();
+        let udp_port = udp.local_addr().unwrap().port();
         let listeners = Listeners::read();
         let at = |address: &str| {
             let address = address.parse().ok();

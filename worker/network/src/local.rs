@@ -131,8 +131,8 @@ impl LocalSubnets {
         let mut given = Vec::new();
         let mut mac = chosen.mac;
         for is_ipv4 in [true, false] {
-            let of_family = subnets.iter().filter(|one| one.gateway.is_ipv4() == is_ipv4);
-            let of_family: Vec<LocalSubnet> = of_family.copied().collect();
+            let of_family: Vec<LocalSubnet> =
+                subnets.iter().filter(|one| one.gateway.is_ipv4() == is_ipv4).copied().collect();
             let (subnet, address) = match chosen.ips.iter().find(|one| one.is_ipv4() == is_ipv4) {
                 Some(address) => (check_chosen(&of_family, *address, taken)?, *address),
                 None if of_family.is_empty() || !(is_ipv4 || with_ipv6) => continue,
@@ -176,12 +176,11 @@ fn check_chosen(
     address: IpAddr,
     taken: &BTreeSet<IpAddr>,
 ) -> Result<LocalSubnet, Error> {
-    let subnet = subnets.iter().find(|one| is_host(&one.subnet, &address));
-    let subnet = subnet.ok_or(Error::NotInSubnet(address))?;
-    match is_free(subnet, &address, taken) {
-        true => Ok(*subnet),
-        false => Err(Error::AddressTaken(address)),
-    }
+    let subnet = subnets
+        .iter()
+        .find(|one| is_host(&one.subnet, &address))
+        .ok_or(Error::NotInSubnet(address))?;
+    if is_free(subnet, &address, taken) { Ok(*subnet) } else { Err(Error::AddressTaken(address)) }
 }
 
 fn is_free(subnet: &LocalSubnet, address: &IpAddr, taken: &BTreeSet<IpAddr>) -> bool {

@@ -148,11 +148,13 @@ impl KernelNetwork {
         changes: &[Change],
         refusals: &mut Vec<FailedChange>,
     ) -> io::Result<()> {
-        let deleted = changes.iter().filter_map(|change| match change {
-            Change::DeleteLink(name) => Some(name),
-            _ => None,
-        });
-        let deleted: Vec<&LinkName> = deleted.collect();
+        let deleted: Vec<&LinkName> = changes
+            .iter()
+            .filter_map(|change| match change {
+                Change::DeleteLink(name) => Some(name),
+                _ => None,
+            })
+            .collect();
         // The requests below delete the remaining links, and report why that fails.
         self.deletions.delete(&mut self.socket, &deleted)?;
         let mut steps = Vec::new();

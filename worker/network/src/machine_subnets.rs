@@ -48,7 +48,7 @@ pub(crate) fn read(
         }
     }
     let files = RESOLVERS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    machine.subnets.extend(files.iter().flat_map(|it| servers(it)));
+    machine.subnets.extend(files.iter().flat_map(|file| servers(file)));
     machine.limit();
     Ok(machine)
 }
@@ -76,7 +76,8 @@ impl MachineSubnets {
 }
 
 fn add_route(route: &RouteMessage, ours: &BTreeSet<u32>, machine: &mut MachineSubnets) {
-    let (mut to, mut gateway) = (None, None);
+    let mut to = None;
+    let mut gateway = None;
     for attribute in &route.attributes {
         match attribute {
             RouteAttribute::Destination(address) => to = ip(address),

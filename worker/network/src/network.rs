@@ -79,11 +79,12 @@ impl NetworkHandle {
         )?;
         let thread = std::thread::Builder::new().name("network".to_owned());
         let (finish, finished) = watch::channel(false);
-        let thread = thread.spawn(move || {
-            reconciler.run();
-            finish.send_replace(true);
-        });
-        let thread = thread.map_err(Error::kernel("start the network's thread"))?;
+        let thread = thread
+            .spawn(move || {
+                reconciler.run();
+                finish.send_replace(true);
+            })
+            .map_err(Error::kernel("start the network's thread"))?;
         let thread = Mutex::new(Some(thread));
         let shared = Shared { commands, view, wake, counters, published, thread, finished };
         Ok(Self { shared: Arc::new(shared) })

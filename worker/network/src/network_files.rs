@@ -28,7 +28,7 @@ impl NetworkFiles {
         for entry in std::fs::read_dir(dir).map_err(failed_to("read", dir))? {
             let path = entry.map_err(failed_to("read", dir))?.path();
             // A crash can leave temporary files.
-            if path.extension().is_some_and(|it| it == "json")
+            if path.extension().is_some_and(|extension| extension == "json")
                 && let Some(network) = saved_file::read::<Network>(&path)
             {
                 all.insert(network.id, Arc::new(network));

@@ -81,10 +81,9 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
     let own_links = &observed.state.links;
     let is_other =
         |name: &LinkName| !own_links.contains_key(name) && name.as_str() != wireguard::DEVICE;
-    let ours = names.iter().filter(|(_, name)| !is_other(name));
-    let ours: BTreeSet<u32> = ours.map(|(index, _)| *index).collect();
-    let others = observed.addresses.iter();
-    let others = others.filter(|(_, link, _)| is_other(link));
+    let ours: BTreeSet<u32> =
+        names.iter().filter(|(_, name)| !is_other(name)).map(|(index, _)| *index).collect();
+    let others = observed.addresses.iter().filter(|(_, link, _)| is_other(link));
     observed.machine = machine_subnets::read(socket, others.map(|one| one.0), &ours)?;
     observe_forwarding(socket, &own, &mut observed.state)?;
     observe_neighbors(socket, &own, &mut observed.state)?;
@@ -174,7 +173,10 @@ fn link_kind(kind: Option<&InfoKind>, data: Option<&InfoData>) -> LinkKind {
             if is_plain { LinkKind::Bridge } else { other() }
         }
         (Some(InfoKind::Vxlan), Some(InfoData::Vxlan(options))) => {
-            let (mut vni, mut port, mut local, mut learns) = (None, None, None, false);
+            let mut vni = None;
+            let mut port = None;
+            let mut local = None;
+            let mut learns = false;
             for option in options {
                 match option {
                     InfoVxlan::Id(id) => vni = Some(*id),
@@ -198,7 +200,9 @@ fn link_kind(kind: Option<&InfoKind>, data: Option<&InfoData>) -> LinkKind {
 
 fn port(bridge: &LinkName, flags: &[InfoBridgePort]) -> BridgePort {
     let mut port = BridgePort::container(bridge.clone(), false);
-    let (mut unicast, mut multicast, mut broadcast) = (true, true, true);
+    let mut unicast = true;
+    let mut multicast = true;
+    let mut broadcast = true;
     for flag in flags {
         match flag {
             InfoBridgePort::Learning(on) => port.learns = *on,
@@ -226,7 +230,8 @@ pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
         let RouteNetlinkMessage::NewAddress(message) = response else {
             continue;
         };
-        let (mut local, mut address) = (None, None);
+        let mut local = None;
+        let mut address = None;
         for attribute in &message.attributes {
             match attribute {
                 AddressAttribute::Local(found) => local = Some(*found),

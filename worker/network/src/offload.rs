@@ -19,7 +19,7 @@ pub fn offload_findings() -> Vec<Finding> {
     findings(Path::new("/sys/class/net"), |device| {
         let listed = run("ethtool", &["-k", device], "", TIME_LIMIT);
         // Without the program, the feature is probably still on.
-        listed.and_then(|it| it.output()).unwrap_or_default()
+        listed.and_then(|command| command.output()).unwrap_or_default()
     })
 }
 

@@ -67,7 +67,7 @@ impl PathMtu {
         let zeros = vec![0; mtu as usize];
         for &(own, remote) in paths.iter().take(PEERS_MAX) {
             if !self.senders.iter().any(|(address, _)| *address == own) {
-                self.senders.extend(sender(own).map(|it| (own, it)));
+                self.senders.extend(sender(own).map(|sender| (own, sender)));
             }
             let headers = if own.is_ipv4() { 28 } else { 48 };
             let payload = zeros.get(headers..).unwrap_or_default();

@@ -66,7 +66,7 @@ impl Published {
                         one.task,
                         before
                             .remove(&one.task)
-                            .filter(|it| it == *one)
+                            .filter(|known| known == *one)
                             .unwrap_or_else(|| (*one).clone()),
                     )
                 };

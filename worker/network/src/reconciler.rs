@@ -210,7 +210,7 @@ impl Reconciler {
         ready.extend(answers.map(|socket| PollFd::new(socket, PollFlags::IN)));
         // An interrupted wait counts as an event.
         let _ = poll(&mut ready, timeout.as_ref());
-        let has_answers = ready[3..].iter().any(|it| !it.revents().is_empty());
+        let has_answers = ready[3..].iter().any(|fd| !fd.revents().is_empty());
         if has_answers && self.links.path_mtu.drain() {
             self.schedule.pass_soon();
         }
@@ -253,8 +253,11 @@ impl Reconciler {
         };
         let view = received.without_conflict(&self.published.machine.borrow().addresses);
         if !Arc::ptr_eq(&view, received) {
-            let subnets = received.ingress().into_iter().flat_map(|it| &it.subnets);
-            let subnets = subnets.map(|one| one.subnet.to_string());
+            let subnets = received
+                .ingress()
+                .into_iter()
+                .flat_map(|ingress| &ingress.subnets)
+                .map(|one| one.subnet.to_string());
             self.journal.log_once(
                 subnets.collect::<Vec<_>>().join(", "),
                 "the ingress network has addresses of this machine, so published ports are not \
@@ -330,7 +333,8 @@ impl Reconciler {
         let overlays = view.overlays(&sandboxes);
         let firewalld = &mut self.filter.firewalld;
         firewalld.update(&overlays, &mut self.links, &mut self.journal);
-        let (balancing, journal) = (&mut self.filter.balancing, &mut self.journal);
+        let balancing = &mut self.filter.balancing;
+        let journal = &mut self.journal;
         let subnets = &self.reservations.records.subnets;
         balancing.update_node(view, running, subnets, &self.filter.host.facts, journal);
     }
@@ -346,7 +350,8 @@ impl Reconciler {
     }
 
     fn update_containers(&mut self) {
-        let (balancing, records) = (&mut self.filter.balancing, &self.reservations.records);
+        let balancing = &mut self.filter.balancing;
+        let records = &self.reservations.records;
         balancing.update_containers(records, &mut self.journal);
     }
 

@@ -94,7 +94,7 @@ impl Records {
             }
         }
         let subnets = read(&dir.join("subnets.json")).unwrap_or_default();
-        let processes = all.values().filter_map(|it| open_process(it)).collect();
+        let processes = all.values().filter_map(|record| open_process(record)).collect();
         Ok(Self { dir, all, processes, subnets })
     }
 
@@ -116,9 +116,8 @@ impl Records {
 
     /// The records of running containers.
     pub(crate) fn running(&self) -> Vec<Arc<Record>> {
-        let processes = self.processes.values();
         let mut processes: Vec<PollFd<'_>> =
-            processes.map(|process| PollFd::new(process, PollFlags::IN)).collect();
+            self.processes.values().map(|process| PollFd::new(process, PollFlags::IN)).collect();
         // Without a result all containers count as running until the next call.
         let _ = poll(&mut processes, Some(&Timespec::default()));
         let running = self.processes.keys().zip(&processes);

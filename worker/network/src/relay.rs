@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn other_machines_cannot_use_the_connections_of_this_one() {
-        let (permits, remote) = (Permits::new(1), "2001:db8::1".parse().unwrap());
+        let permits = Permits::new(1);
+        let remote = "2001:db8::1".parse().unwrap();
         let _held = permits.take(remote).unwrap();
         assert!(permits.take(remote).is_none());
         assert!(permits.take(Ipv6Addr::LOCALHOST.into()).is_some());

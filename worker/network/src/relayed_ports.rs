@@ -92,9 +92,12 @@ impl RelayedPorts {
     }
 
     fn targets(&mut self, record: &Record, now: Instant) -> Vec<(Frontend, Target)> {
-        let ports = record.sandbox.host_ports.iter();
-        let ports: Vec<_> =
-            ports.filter_map(|port| Some((frontend(port)?, port.target_port))).collect();
+        let ports: Vec<_> = record
+            .sandbox
+            .host_ports
+            .iter()
+            .filter_map(|port| Some((frontend(port)?, port.target_port)))
+            .collect();
         let Some(process) = record.process.filter(|_| !ports.is_empty()) else {
             return Vec::new();
         };
@@ -116,10 +119,12 @@ impl RelayedPorts {
             servers.poll_at = now + pause.clamp(PAUSE_MIN, PAUSE_MAX);
         }
         let addresses = record.sandbox.outer_addresses();
-        let targets = ports.iter().filter_map(|(port, number)| {
-            Some((*port, target(&servers.sockets, &addresses, *number)?))
-        });
-        let targets: Vec<_> = targets.collect();
+        let targets: Vec<_> = ports
+            .iter()
+            .filter_map(|(port, number)| {
+                Some((*port, target(&servers.sockets, &addresses, *number)?))
+            })
+            .collect();
         servers.is_incomplete = targets.len() < ports.len();
         targets
     }

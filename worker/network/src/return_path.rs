@@ -58,8 +58,8 @@ pub(crate) fn install(
     }
     let index = namespace::inside(namespace, || {
         Ok(name_to_index(UnixDatagram::unbound()?, &ingress.name)?)
-    });
-    let index = index.map_err(Error::kernel("find a container's ingress interface"))?;
+    })
+    .map_err(Error::kernel("find a container's ingress interface"))?;
     let mac = ingress.mac;
     let rules = match install(ReplyHook::Loopback { index, mac }) {
         Err(nft::Error::Rejected { source, .. })

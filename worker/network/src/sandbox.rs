@@ -191,8 +191,8 @@ impl Sandbox {
     /// DNS zones whose names the container resolves: its own names, and user-defined networks.
     pub fn named_networks(&self) -> Vec<NetworkId> {
         let interfaces = self.interfaces.iter().filter(|one| !one.is_ingress);
-        let networks = interfaces.filter_map(|one| one.network);
-        let networks = networks.filter(|network| *network != DEFAULT_BRIDGE);
+        let networks =
+            interfaces.filter_map(|one| one.network).filter(|network| *network != DEFAULT_BRIDGE);
         self.own_names.into_iter().chain(networks).collect()
     }
 
@@ -304,7 +304,8 @@ fn outbound_interface(
 /// A container has one default gateway per address family. User-defined networks with external
 /// access precede the outbound bridge.
 pub(crate) fn keep_first_gateways<'a>(interfaces: impl IntoIterator<Item = &'a mut Interface>) {
-    let (mut has_ipv4, mut has_ipv6) = (false, false);
+    let mut has_ipv4 = false;
+    let mut has_ipv6 = false;
     for interface in interfaces {
         interface.gateways.retain(|gateway| {
             let has = if gateway.is_ipv4() { &mut has_ipv4 } else { &mut has_ipv6 };
@@ -321,8 +322,7 @@ fn interface(
     let PlannedAttachment { network, attachment, local, chosen } = planned;
     let spec = &network.spec;
     let options = chosen.map(|chosen| chosen.interface.clone()).unwrap_or_default();
-    let prefix = spec.options.get(INTERFACE_PREFIX_OPTION);
-    let prefix = prefix.map_or(NAME_PREFIX, String::as_str);
+    let prefix = spec.options.get(INTERFACE_PREFIX_OPTION).map_or(NAME_PREFIX, String::as_str);
     let name = options.name.unwrap_or_else(|| free_name(prefix, others));
     if others.iter().any(|other| other.name == name) {
         return Err(Error::InterfaceTaken(name));
@@ -343,13 +343,10 @@ fn interface(
         network: Some(network.id),
         is_ingress: spec.ingress,
         base,
-        mac: chosen.and_then(|it| it.mac).unwrap_or_else(|| endpoint_mac(first.addr())),
-        link_local: chosen.map_or_else(Vec::new, |it| it.link_local.clone()),
+        mac: chosen.and_then(|chosen| chosen.mac).unwrap_or_else(|| endpoint_mac(first.addr())),
+        link_local: chosen.map_or_else(Vec::new, |chosen| chosen.link_local.clone()),
         // Nodes forward requests of the ingress network, and receive all replies.
-        on_link: match spec.ingress {
-            true => Vec::new(),
-            false => other_subnets(network, &addresses),
-        },
+        on_link: if spec.ingress { Vec::new() } else { other_subnets(network, &addresses) },
         mesh_gateways: mesh_gateways(network, &addresses),
         proxy_address: spec.proxy_address(),
         addresses,

@@ -91,8 +91,9 @@ mod tests {
         let container = LinkName::existing("sw-0a");
         // One tunnel per subnet.
         let tunnels = [1, 2].map(|vni| LinkName::tunnel(vni, false));
-        let (near, far, node) =
-            ([2, 0x42, 10, 0, 0, 5], [2, 0x42, 10, 0, 0, 6], [2, 0x4e, 0, 0, 0, 2]);
+        let near = [2, 0x42, 10, 0, 0, 5];
+        let far = [2, 0x42, 10, 0, 0, 6];
+        let node = [2, 0x4e, 0, 0, 0, 2];
         let mut state = KernelState::default();
         let port = BridgePort::container(bridge.clone(), false);
         let tunnel = || BridgePort::tunnel(bridge.clone());

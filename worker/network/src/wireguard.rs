@@ -78,10 +78,8 @@ impl fmt::Display for Wireguard {
 /// necessary, and removes it if there are no encrypted networks. Existing sessions continue. Returns
 /// whether the device was created. Blocks for some milliseconds.
 pub fn apply(desired: &DesiredTunnels) -> Result<bool, Error> {
-    let result = match desired.networks.is_empty() {
-        true => remove().map(|()| false),
-        false => configure(desired),
-    };
+    let result =
+        if desired.networks.is_empty() { remove().map(|()| false) } else { configure(desired) };
     result.map_err(Error::kernel("configure the WireGuard device swarm-wg"))
 }
 

@@ -64,8 +64,8 @@ impl Containers {
     /// The reason, in which the output of the plugin is escaped.
     pub(crate) async fn start(&self, record: &Record) -> Result<Container, String> {
         let began = Timestamp::now();
-        let container = self.launch(record).await;
-        let container = container.map_err(|reason| escape::value(&reason).into_owned())?;
+        let container =
+            self.launch(record).await.map_err(|reason| escape::value(&reason).into_owned())?;
         let socket = self.socket(record);
         let connected = async {
             while UnixStream::connect(&socket).await.is_err() {
@@ -84,7 +84,8 @@ impl Containers {
         // The next attempt finds a container that still runs.
         drop(container.kill().await);
         drop(container.wait().await);
-        let (name, seconds) = (&record.plugin.config.interface.socket, limit.as_secs());
+        let name = &record.plugin.config.interface.socket;
+        let seconds = limit.as_secs();
         let output = last_output(&container, began).await;
         Err(format!("it did not open its socket {name} within {seconds} s{output}"))
     }
@@ -106,9 +107,12 @@ impl Containers {
                 Phase::Exited => {}
             }
         }
-        let (dirs, planned, socket) = (self.dirs.clone(), record.clone(), self.socket(record));
+        let dirs = self.dirs.clone();
+        let planned = record.clone();
+        let socket = self.socket(record);
         let spec = blocking(move || prepare(&planned, &dirs, socket)).await?;
-        let (runtime, id) = (self.runtime().await.map_err(text)?, &record.plugin.id);
+        let runtime = self.runtime().await.map_err(text)?;
+        let id = &record.plugin.id;
         let container = match earlier {
             Some(_) => runtime.restart(id, &spec, ContainerSecrets::default()).await,
             None => runtime.create(id, &spec).await,
@@ -134,7 +138,8 @@ impl Containers {
         if let Some(container) = self.find(record).await? {
             container.remove().await?;
         }
-        let (dirs, id) = (self.dirs.clone(), record.plugin.id.clone());
+        let dirs = self.dirs.clone();
+        let id = record.plugin.id.clone();
         Ok(blocking(move || dirs.remove(&id)).await?)
     }
 }
@@ -163,7 +168,7 @@ fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<Runti
     let hostname = rustix::system::uname();
     let mut spec = spec::plan(record, dirs, hostname.nodename().to_string_lossy().into());
     let devices = record.plugin.settings.devices.iter();
-    for path in devices.filter_map(|it| it.path.as_ref().filter(|path| !path.is_empty())) {
+    for path in devices.filter_map(|device| device.path.as_ref().filter(|path| !path.is_empty())) {
         containers::share_device(&mut spec, path)?;
     }
     replace_docker_dir(&mut spec, &dirs.of(&record.plugin.id).join("state"))

@@ -64,12 +64,16 @@ fn below(dir: &Path) -> Result<Vec<(PathBuf, String)>, FileError> {
 }
 
 fn select(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
-    let mounts = list.split(|byte| *byte == b'\n').filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ').skip(1);
-        let (path, kind) = (unescape(fields.next()?), fields.next()?);
-        Some((path, String::from_utf8_lossy(kind).into_owned()))
-    });
-    let mut mounts: Vec<_> = mounts.filter(|(path, _)| path.starts_with(dir)).collect();
+    let mut mounts: Vec<_> = list
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| {
+            let mut fields = line.split(|byte| *byte == b' ').skip(1);
+            let path = unescape(fields.next()?);
+            let kind = fields.next()?;
+            Some((path, String::from_utf8_lossy(kind).into_owned()))
+        })
+        .filter(|(path, _)| path.starts_with(dir))
+        .collect();
     mounts.sort_by(|a, b| b.0.cmp(&a.0));
     mounts
 }
@@ -94,8 +98,8 @@ mod tests {
     fn mounts_are_found_below_a_path_with_spaces() {
         let list = b"/dev/a / ext4 rw 0 0\n/dev/a /a\\040b ext4 rw 0 0\n\
                      x: /a\\040b/c\\134d fuse.rclone rw 0 0\nx /a\\040bc tmpfs rw 0 0\n";
-        let expected = [("/a b/c\\d", "fuse.rclone"), ("/a b", "ext4")];
-        let expected = expected.map(|(path, kind)| (PathBuf::from(path), kind.to_owned()));
+        let expected = [("/a b/c\\d", "fuse.rclone"), ("/a b", "ext4")]
+            .map(|(path, kind)| (PathBuf::from(path), kind.to_owned()));
         assert_eq!(select(list, Path::new("/a b")), expected);
     }
 }

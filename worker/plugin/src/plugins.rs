@@ -92,13 +92,14 @@ impl Plugins {
             installing: Mutex::default(),
         });
         let this = Self { shared };
-        records.into_iter().for_each(|it| this.supervise(it));
+        records.into_iter().for_each(|record| this.supervise(record));
         Ok(this)
     }
 
     fn supervise(&self, record: Record) {
         let shared = &self.shared;
-        let (containers, volumes) = (Arc::clone(&shared.containers), shared.volumes.clone());
+        let containers = Arc::clone(&shared.containers);
+        let volumes = shared.volumes.clone();
         let (supervisor, handle) = Supervisor::new(record, containers, volumes);
         lock(&shared.handles).push(handle);
         let stop = shared.tasks.stopping();
@@ -118,7 +119,8 @@ impl Plugins {
     }
 
     fn find(&self, key: &str) -> Result<(Plugin, Handle), Error> {
-        let (mut all, name) = (self.all(), plugin_name(key));
+        let mut all = self.all();
+        let name = plugin_name(key);
         let has_name = |plugin: &Plugin| Some(&plugin.name) == name.as_ref();
         if all.iter().any(|(plugin, _)| has_name(plugin)) {
             all.retain(|(plugin, _)| has_name(plugin));
@@ -166,12 +168,14 @@ impl Plugins {
 
     /// Downloads a plugin, which is disabled afterwards. Nothing remains after an error.
     pub async fn install(&self, new: NewPlugin) -> Result<Installed, Error> {
-        let (remote, credentials) = (reference(&new.remote)?, new.credentials.as_ref());
+        let remote = reference(&new.remote)?;
+        let credentials = new.credentials.as_ref();
         let name = name(&remote, &new.alias)?;
         self.check_unused(&name)?;
         let (found, config) = self.describe(&remote, credentials).await?;
         let mut required = config.privileges().into_iter();
-        if let Some(Privilege { name, value, .. }) = required.find(|it| !it.is_among(&new.granted))
+        if let Some(Privilege { name, value, .. }) =
+            required.find(|privilege| !privilege.is_among(&new.granted))
         {
             return Err(Error::Invalid(format!(
                 "plugin {remote} needs the privilege {name}: {value:?}, which was not granted"
@@ -186,7 +190,8 @@ impl Plugins {
             plugin_reference: remote.canonical(),
             ..Plugin::default()
         };
-        let (dirs, id) = (self.shared.containers.dirs.clone(), plugin.id.clone());
+        let dirs = self.shared.containers.dirs.clone();
+        let id = plugin.id.clone();
         let dir = blocking(move || dirs.begin(&id).map(RemoveOnDrop::new)).await?;
         let puller = &self.shared.puller;
         let layers = Box::pin(puller.unpack_plugin(&found, credentials, dir.path())).await;
@@ -213,9 +218,10 @@ impl Plugins {
     }
 
     fn check_unused(&self, name: &str) -> Result<(), Error> {
-        match self.list().iter().any(|plugin| plugin.name == name) {
-            true => Err(Error::Exists(name.to_owned())),
-            false => Ok(()),
+        if self.list().iter().any(|plugin| plugin.name == name) {
+            Err(Error::Exists(name.to_owned()))
+        } else {
+            Ok(())
         }
     }
 

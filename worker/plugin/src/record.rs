@@ -32,9 +32,10 @@ impl Record {
         let path = dir.join(FILE);
         let read = || -> io::Result<Self> {
             let record: Self = serde_json::from_slice(&fs::read(&path)?)?;
-            match dir.file_name().is_some_and(|it| *it == *record.plugin.id) {
-                true => Ok(record),
-                false => Err(io::Error::other("it has the ID of another plugin")),
+            if dir.file_name().is_some_and(|name| *name == *record.plugin.id) {
+                Ok(record)
+            } else {
+                Err(io::Error::other("it has the ID of another plugin"))
             }
         };
         read().map_err(failed_to("read", &path))
@@ -59,7 +60,8 @@ impl Directories {
     /// Opens them, and removes the files of interrupted operations. Creates nothing in `root`, so that a daemon
     /// also starts on a full disk.
     pub(crate) fn open(root: &Path, run_dir: PathBuf) -> Result<Self, FileError> {
-        let (parent, name) = (root.parent().unwrap_or(root), root.file_name());
+        let parent = root.parent().unwrap_or(root);
+        let name = root.file_name();
         let parent = parent.canonicalize().map_err(failed_to("open", parent))?;
         let root = parent.join(name.unwrap_or_default());
         remove(&root.join("tmp"));

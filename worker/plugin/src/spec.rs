@@ -20,7 +20,8 @@ const LOG_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Plans a container, without its device nodes.
 pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> RuntimeSpec {
     let plugin = &record.plugin;
-    let (config, settings) = (&plugin.config, &plugin.settings);
+    let config = &plugin.config;
+    let settings = &plugin.settings;
     let namespace = |is_host| {
         if is_host { Namespace::Host } else { Namespace::Own }
     };
@@ -74,7 +75,7 @@ pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> Run
 
 /// Converts a mount with the options of OCI. Optional ones have no source until a user sets it.
 fn mount(mount: &Mount) -> Option<RuntimeMount> {
-    let has = |names: &[&str]| mount.options.iter().any(|it| names.contains(&it.as_str()));
+    let has = |names: &[&str]| mount.options.iter().any(|option| names.contains(&option.as_str()));
     let source = mount.source.as_ref()?;
     let source = if mount.kind == "bind" || has(&["bind", "rbind"]) {
         let propagation = if has(&["shared", "rshared"]) {
@@ -88,7 +89,8 @@ fn mount(mount: &Mount) -> Option<RuntimeMount> {
     } else {
         let mut options = mount.options.clone();
         // The defaults of the runtime, which a file system does not know.
-        options.retain(|it| !["ro", "rw", "nosuid", "nodev", "exec"].contains(&it.as_str()));
+        options
+            .retain(|option| !["ro", "rw", "nosuid", "nodev", "exec"].contains(&option.as_str()));
         MountSource::Filesystem { fs_type: mount.kind.clone(), source: source.clone(), options }
     };
     Some(RuntimeMount { target: mount.destination.clone(), source, readonly: has(&["ro"]) })
@@ -117,7 +119,8 @@ mod tests {
         assert!(spec.seccomp == Seccomp::Default && !spec.without_apparmor);
         assert!(spec.resources.devices.is_empty() && spec.capabilities.add.is_empty());
         let config = &mut record.plugin.config;
-        (config.pid_host, config.linux.allow_all_devices) = (true, true);
+        config.pid_host = true;
+        config.linux.allow_all_devices = true;
         config.linux.capabilities = vec!["CAP_SYS_ADMIN".to_owned()];
         let spec = plan(&record, &dirs, String::new());
         assert!(spec.pid == Namespace::Host && spec.without_apparmor);
@@ -132,7 +135,7 @@ mod tests {
                 options: options.split(',').map(str::to_owned).collect(),
                 ..Mount::default()
             });
-            converted.map(|it| (it.source, it.readonly))
+            converted.map(|mount| (mount.source, mount.readonly))
         };
         let shared = bind("/a".into(), Propagation::Shared, true);
         assert_eq!(convert("/a", "rbind,rshared"), Some((shared, false)));

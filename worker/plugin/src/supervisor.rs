@@ -94,9 +94,10 @@ impl Supervisor {
         let (published, plugin) = watch::channel(None);
         let (sender, commands) = mpsc::channel(COMMANDS_MAX);
         let this = Self {
-            state: match record.plugin.enabled {
-                true => State::Waiting(Instant::now()),
-                false => State::Disabled,
+            state: if record.plugin.enabled {
+                State::Waiting(Instant::now())
+            } else {
+                State::Disabled
             },
             record,
             problem: String::new(),
@@ -183,10 +184,11 @@ impl Supervisor {
         if matches!(self.state, State::Running { since, .. } if since.elapsed() >= STABLE_AFTER) {
             self.backoff.reset();
         }
-        let (plugin, delay) =
-            (&self.record.plugin.name, self.backoff.next_delay(failure::random()));
+        let plugin = &self.record.plugin.name;
+        let delay = self.backoff.next_delay(failure::random());
         tracing::warn!(plugin, reason, ?delay, "plugin does not run, starting it again");
-        (self.state, self.problem) = (State::Waiting(Instant::now() + delay), reason);
+        self.state = State::Waiting(Instant::now() + delay);
+        self.problem = reason;
     }
 
     async fn execute(&mut self, command: Command) -> Result<(), Error> {
@@ -211,7 +213,8 @@ impl Supervisor {
 
     async fn enable(&mut self, timeout_seconds: u32) -> Result<(), Error> {
         let mut record = self.record.clone();
-        (record.plugin.enabled, record.timeout_seconds) = (true, timeout_seconds);
+        record.plugin.enabled = true;
+        record.timeout_seconds = timeout_seconds;
         let enabled = match self.containers.start(&record).await {
             Ok(container) => self.save(record).await.map(|()| container),
             Err(reason) => {
@@ -255,7 +258,8 @@ impl Supervisor {
     /// Stops a container that must not run.
     async fn clean_up(&self) {
         if let Err(error) = self.containers.stop(&self.record).await {
-            let (plugin, error) = (&self.record.plugin.name, chain(&error));
+            let plugin = &self.record.plugin.name;
+            let error = chain(&error);
             tracing::warn!(plugin, error, "failed to stop a disabled plugin");
         }
     }

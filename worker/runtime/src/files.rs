@@ -223,17 +223,13 @@ fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result
         return Err(FileError::Refused(reason.to_owned()));
     }
     refuse_read_only(&place.root, &directory)?;
-    let owner = (!owner.is_empty()).then(|| find_user(&place, owner));
-    let owner = owner.transpose()?;
+    let owner = (!owner.is_empty()).then(|| find_user(&place, owner)).transpose()?;
     place.own_new_files()?;
     // Special files get their modes when they are created.
     rustix::process::umask(Mode::empty());
-    let replaced = match keep_kinds {
-        true => Replaced::Kept,
-        false => Replaced::Removed,
-    };
-    let root = place.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY);
-    let root: OwnedFd = root.map_err(io::Error::from)?;
+    let replaced = if keep_kinds { Replaced::Kept } else { Replaced::Removed };
+    let root: OwnedFd =
+        place.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY).map_err(io::Error::from)?;
     let owners = (keep_owners || owner.is_some()).then_some(place.ids);
     let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owners, replaced);
     let names: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
@@ -268,9 +264,10 @@ fn refuse_read_only(root: &ContainerRoot, directory: &Node) -> Result<()> {
         if !fstatvfs(directory)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Ok(None);
         }
-        Ok(Some(match fstat(root)?.st_dev == directory.stat().st_dev {
-            true => "container rootfs is marked read-only",
-            false => "mounted volume is marked read-only",
+        Ok(Some(if fstat(root)?.st_dev == directory.stat().st_dev {
+            "container rootfs is marked read-only"
+        } else {
+            "mounted volume is marked read-only"
         }))
     };
     match check().map_err(io::Error::from)? {

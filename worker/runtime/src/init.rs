@@ -104,8 +104,7 @@ impl Init<'_> {
         syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
         let output = [&self.stdout, &self.stderr];
         let secrets = self.private.mounts.iter().map(|given| &given.mount);
-        let namespaces = self.user_namespace.into_iter();
-        let namespaces = namespaces.flat_map(UserNamespace::descriptors);
+        let namespaces = self.user_namespace.into_iter().flat_map(UserNamespace::descriptors);
         let kept = secrets.chain(self.file_systems).chain(namespaces);
         close_inherited(&self.channel, self.stdin.as_ref(), output, kept)?;
         setsid().during(Step::Clone, "session")?;
@@ -181,7 +180,8 @@ impl Init<'_> {
     }
 
     fn set_hostname(&self) -> Result<String> {
-        let (name, spec) = (hostname(self.config), &self.config.spec);
+        let name = hostname(self.config);
+        let spec = &self.config.spec;
         let is_of_host = spec.hostname.is_empty() && spec.network == Namespace::Host;
         if is_of_host || spec.shares_hostname {
             return Ok(name);
@@ -263,7 +263,8 @@ fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()>
         Input::Terminal(device) => {
             let device = rootfs::open_terminal(&root, device)?;
             let connect = || -> rustix::io::Result<()> {
-                let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
+                let uid = Uid::from_raw(user.uid);
+                let gid = Gid::from_raw(user.gid);
                 fchown(&device, Some(uid), Some(gid))?;
                 syscall::take_terminal(&device)?;
                 dup2_stdin(&device)?;

@@ -55,7 +55,8 @@ pub(crate) fn limit(dir: &Path, bytes: u64) -> Result<()> {
             valid: DATA_LIMITS,
             ..Limits::default()
         };
-        let (command, file) = (SET_PROJECT_LIMITS, file.as_raw_fd());
+        let command = SET_PROJECT_LIMITS;
+        let file = file.as_raw_fd();
         // SAFETY: the kernel reads the structure, which outlives the call.
         check(unsafe { libc::syscall(QUOTACTL_FD, file, command, project, &raw const limits) })
     };

@@ -80,14 +80,14 @@ pub(crate) fn enter(
     namespace: Option<&UserNamespace>,
 ) -> Result<Rootfs> {
     let spec = &config.spec;
-    let (labels, file_label) = (config.selinux.as_ref(), config.file_label());
+    let labels = config.selinux.as_ref();
+    let file_label = config.file_label();
     // Only these mounts can propagate between the container and the host.
     let mut mounts = open_mounts(spec, labels, config.ids)?;
     // As in Docker, volumes receive the later mounts of the host.
     let following = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
     mount_change("/", following).during(Step::PivotRoot, "make / a slave")?;
-    let host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config));
-    let host = host.transpose()?;
+    let host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config)).transpose()?;
     let volumes = { spec.volumes.iter() }.filter_map(|volume| volume.data.layers());
     let layers = spec.layers.iter().chain(volumes.flatten());
     if let Some(labels) = labels {
@@ -208,7 +208,7 @@ fn open_etc(
     let files = etc::FILES.into_iter();
     let opened = files.map(|(target, file)| {
         let source = detached(CWD, file).and_then(|source| {
-            namespace.map_or(Ok(()), |it| it.map_owners(&source))?;
+            namespace.map_or(Ok(()), |namespace| namespace.map_owners(&source))?;
             let mut source = DetachedMount::new(source, Leaf::File);
             if is_read_only {
                 source.change(write_protection(), Scope::Mount)?;
@@ -227,14 +227,14 @@ fn private_mounts(private: &ContainerSecrets) -> Result<Vec<(String, OwnedFd, Le
     for given in &private.mounts {
         match &given.target {
             MountTarget::Directory(target) => {
-                let whole = rustix::io::fcntl_dupfd_cloexec(&given.mount, 3);
-                let whole = whole.during(Step::Mount, target)?;
+                let whole =
+                    rustix::io::fcntl_dupfd_cloexec(&given.mount, 3).during(Step::Mount, target)?;
                 mounts.push((target.clone(), whole, Leaf::Directory));
             }
             MountTarget::Files(files) => {
                 let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-                let aside = openat(CWD, ROOTFS_DIR, flags, Mode::empty());
-                let aside = aside.during(Step::Mount, ROOTFS_DIR)?;
+                let aside = openat(CWD, ROOTFS_DIR, flags, Mode::empty())
+                    .during(Step::Mount, ROOTFS_DIR)?;
                 attach(&given.mount, &aside).during(Step::Mount, ROOTFS_DIR)?;
                 for (path, target) in files {
                     let file = detached(&given.mount, path).during(Step::Mount, target)?;
@@ -290,7 +290,8 @@ fn mount_kernel(
     kernel: &KernelMounts,
     is_replaced: &dyn Fn(&str) -> bool,
 ) -> Result<Option<Terminal>> {
-    let (spec, label) = (&config.spec, config.file_label());
+    let spec = &config.spec;
+    let label = config.file_label();
     let no_exec = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     attach_without_links(&kernel.proc, root, "/proc")?;
     device::mount(root, label)?;

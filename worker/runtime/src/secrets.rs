@@ -53,7 +53,7 @@ impl ContainerSecrets {
     /// Sends the secrets. Blocks until the receiver has read them.
     pub fn send(&self, mut socket: impl AsFd + Write) -> io::Result<()> {
         let env_bytes = self.env.iter().map(|one| one.len() as u64 + 1).sum();
-        let targets = self.mounts.iter().map(|it| it.target.clone()).collect();
+        let targets = self.mounts.iter().map(|mount| mount.target.clone()).collect();
         let header = serde_json::to_vec(&Header { env_bytes, targets })?;
         let length = u32::try_from(header.len()).ok();
         let length = length.filter(|length| *length <= HEADER_BYTES_MAX);
@@ -61,7 +61,7 @@ impl ContainerSecrets {
         let (Some(length), false) = (length, is_too_much) else {
             return Err(io::Error::other("too many secrets for one container"));
         };
-        let fds: Vec<_> = self.mounts.iter().map(|it| it.mount.as_fd()).collect();
+        let fds: Vec<_> = self.mounts.iter().map(|mount| mount.mount.as_fd()).collect();
         let length = length.to_le_bytes();
         let sent = fd_socket::send(&socket, &length, &fds)?;
         if sent != length.len() {
@@ -102,8 +102,8 @@ impl ContainerSecrets {
                 std::str::from_utf8(one).map_err(|_| invalid("a variable is not valid UTF-8"))?;
             env.push(Zeroizing::new(text.to_owned()));
         }
-        let mounts = fds.into_iter().zip(targets);
-        let mounts = mounts.map(|(mount, target)| SecretMount { mount, target });
+        let mounts =
+            fds.into_iter().zip(targets).map(|(mount, target)| SecretMount { mount, target });
         Ok(Self { env, mounts: mounts.collect() })
     }
 }

@@ -203,7 +203,8 @@ mod tests {
     #[test]
     fn whole_tree_is_relabeled_without_following_links() {
         let dir = tempfile::tempdir().unwrap();
-        let (tree, outside) = (dir.path().join("tree"), dir.path().join("outside"));
+        let tree = dir.path().join("tree");
+        let outside = dir.path().join("outside");
         std::fs::create_dir_all(tree.join("a/b")).unwrap();
         std::fs::create_dir(&outside).unwrap();
         for file in [tree.join("a/b/file"), outside.join("file")] {

@@ -89,8 +89,8 @@ pub const FILES: &str = "--files";
 pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
     // Rather this process than any other.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    let prepared = syscall::close_from(3).map_err(std::io::Error::from);
-    let prepared = prepared.and_then(|()| Ok(chdir(dir)?));
+    let prepared =
+        syscall::close_from(3).map_err(std::io::Error::from).and_then(|()| Ok(chdir(dir)?));
     let served = prepared.map_err(FileError::from);
     match served.and_then(|()| files::serve(request)) {
         Ok(()) => ExitCode::SUCCESS,

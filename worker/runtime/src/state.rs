@@ -243,7 +243,7 @@ mod tests {
                     continue;
                 }
                 let state = read::<ContainerProcesses>(&dir, STATE_FILE).expect(&version);
-                assert!(state.is_some_and(|it| it.init.pid > 0), "{version}");
+                assert!(state.is_some_and(|state| state.init.pid > 0), "{version}");
                 read::<ExitStatus>(&dir, EXIT_FILE).expect(&version);
                 let mut logs = Reader::open(&dir.join(LOG_DIR), Start::Oldest, 0).unwrap();
                 let line = logs.next().unwrap().expect(&version);

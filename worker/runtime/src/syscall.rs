@@ -434,7 +434,8 @@ pub(crate) fn execve(path: &CStr, args: &[CString], env: &[CString]) -> Errno {
     let pointers = |strings: &[CString]| -> Vec<*const libc::c_char> {
         strings.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
     };
-    let (args, env) = (pointers(args), pointers(env));
+    let args = pointers(args);
+    let env = pointers(env);
     // SAFETY: path is a C string, args and env are null-terminated arrays of C strings that live
     // until the call returns, if it does.
     unsafe { libc::execve(path.as_ptr(), args.as_ptr(), env.as_ptr()) };
@@ -457,7 +458,8 @@ pub(crate) fn release_unused_memory() {
     }
     let page = rustix::param::page_size();
     // The margin is for the rest of this frame, and for the call.
-    let (end, bytes) = (((&raw const page).addr() - 1024) & !(page - 1), 128 << 10);
+    let end = ((&raw const page).addr() - 1024) & !(page - 1);
+    let bytes = 128 << 10;
     let start = std::ptr::without_provenance_mut(end - bytes);
     // SAFETY: no frame uses these pages. The kernel maps nothing else directly below the main stack.
     unsafe { libc::madvise(start, bytes, libc::MADV_DONTNEED) };

@@ -50,9 +50,9 @@ impl FromStr for IdRange {
         if text == "default" {
             return Ok(Self::default());
         }
-        let numbers = text.split_once(':');
-        let numbers =
-            numbers.and_then(|(start, count)| Some((start.parse().ok()?, count.parse().ok()?)));
+        let numbers = text
+            .split_once(':')
+            .and_then(|(start, count)| Some((start.parse().ok()?, count.parse().ok()?)));
         match numbers {
             Some((start, count))
                 if start >= COUNT_MIN
@@ -99,7 +99,8 @@ impl IdRange {
     /// The owner of an overlapping range in `/etc/subuid` or `/etc/subgid`, whose processes could
     /// control containers. Ranges of `swarmd` are reserved for it.
     pub(crate) fn other_owner(self, subordinate_ids: &str) -> Option<&str> {
-        let (start, end) = (u64::from(self.start), u64::from(self.start) + u64::from(self.count));
+        let start = u64::from(self.start);
+        let end = u64::from(self.start) + u64::from(self.count);
         subordinate_ids.lines().find_map(|line| {
             let mut fields = line.trim().split(':');
             let owner = fields.next().filter(|owner| *owner != "swarmd")?;

@@ -37,12 +37,15 @@ impl VolumeTransfer for VolumeMoves {
         let id = request.get_ref().move_id;
         let order =
             tokio::time::timeout(ORDER_WAIT_MAX, self.until(id, |order| order.is_some())).await;
-        let order = order.ok().flatten().filter(|order| may_read(order, self.node, caller));
-        let order = order
-            .ok_or_else(|| Status::permission_denied("the source has no order for this move"))?;
+        let order =
+            order.ok().flatten().filter(|order| may_read(order, self.node, caller)).ok_or_else(
+                || Status::permission_denied("the source has no order for this move"),
+            )?;
         self.note_idle_users().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let outgoing = self.volumes.begin_send(id, &order.volumes);
-        let outgoing = outgoing.map_err(|error| Status::failed_precondition(chain(&error)))?;
+        let outgoing = self
+            .volumes
+            .begin_send(id, &order.volumes)
+            .map_err(|error| Status::failed_precondition(chain(&error)))?;
         let (chunks, stream) = mpsc::channel(CHUNKS_MAX);
         let link = Link { moves: self.clone(), id, chunks, runtime: Handle::current() };
         // It ends with the stream or the move. After a panic, the target notices that the stream is incomplete.

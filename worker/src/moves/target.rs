@@ -25,11 +25,10 @@ impl VolumeMoves {
         }
         let id = order.id;
         self.note_idle_users().await.map_err(|error| error.to_string())?;
-        let incoming = self.volumes.begin_receive(id, &order.volumes);
-        let incoming = incoming.map_err(|error| chain(&error))?;
+        let incoming =
+            self.volumes.begin_receive(id, &order.volumes).map_err(|error| chain(&error))?;
         let addr = order.addr.ok_or("the address of the source is unknown")?;
-        let channel = self.peers.dial(order.from, addr).await;
-        let channel = channel.map_err(|error| {
+        let channel = self.peers.dial(order.from, addr).await.map_err(|error| {
             format!("failed to connect to the source at {addr}: {}", chain(&*error))
         })?;
         let mut client = VolumeTransferClient::new(channel);
@@ -40,10 +39,10 @@ impl VolumeMoves {
         let receiving = on_thread(move || incoming.receive(BufReader::new(input)));
         let volumes = self.volumes.clone();
         let feeding = async move {
-            let (mut bytes, mut report_at) = (0_u64, Instant::now() + PROGRESS_PERIOD);
+            let mut bytes = 0_u64;
+            let mut report_at = Instant::now() + PROGRESS_PERIOD;
             while let Some(message) = messages.message().await.transpose() {
-                let chunk = message.map(|message| message.chunk);
-                let chunk = chunk.map_err(|status| {
+                let chunk = message.map(|message| message.chunk).map_err(|status| {
                     io::Error::other(format!("on the source: {}", status.message()))
                 });
                 bytes += chunk.as_ref().map_or(0, Vec::len) as u64;

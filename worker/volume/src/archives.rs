@@ -83,8 +83,9 @@ impl Export {
         let name = &self.volume.name;
         let mut state = self.store.shared.lock();
         state.reserved.insert(name.clone(), Purpose::PausedExport);
-        let users = state.users.iter();
-        let users = users
+        let users = state
+            .users
+            .iter()
             .filter(|(_, user)| user.activity != Activity::Idle && user.volumes.contains(name));
         users.map(|(task, _)| *task).collect()
     }
@@ -131,7 +132,8 @@ impl Import {
     }
 
     fn extract(&self, archive: impl Read) -> Result<(), Error> {
-        let (directory, name) = (&self.store.shared.directory, &self.reservation.name);
+        let directory = &self.store.shared.directory;
+        let name = &self.reservation.name;
         let (data, replaced) = directory.begin_import(name)?;
         let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes().with_acls();
         archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
@@ -141,7 +143,8 @@ impl Import {
     }
 
     fn commit(&self) -> Result<Volume, Error> {
-        let (shared, name) = (&self.store.shared, &self.reservation.name);
+        let shared = &self.store.shared;
+        let name = &self.reservation.name;
         let _writing = shared.begin_write();
         let existing = self.existing()?;
         let exists = existing.is_some();
@@ -164,7 +167,8 @@ impl Import {
 
     /// The volume that the import replaces, if it may.
     fn existing(&self) -> Result<Option<Volume>, Error> {
-        let (shared, name) = (&self.store.shared, &self.reservation.name);
+        let shared = &self.store.shared;
+        let name = &self.reservation.name;
         let state = shared.lock();
         let Some(volume) = state.volumes.get(name).cloned() else {
             return Ok(None);

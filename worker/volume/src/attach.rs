@@ -113,8 +113,8 @@ impl VolumeStore {
         self.shared.finish_unmounts(|_, user| user == task).await;
         {
             let mut state = self.shared.lock();
-            let volumes = requests.iter().map(|request| request.volume_name(task));
-            let volumes: BTreeSet<String> = volumes.collect();
+            let volumes: BTreeSet<String> =
+                requests.iter().map(|request| request.volume_name(task)).collect();
             volumes.iter().try_for_each(|name| state.check_present(name))?;
             for name in &volumes {
                 if state.reserved.get(name) == Some(&Purpose::QuietExport) {
@@ -146,7 +146,8 @@ impl VolumeStore {
         task: TaskId,
         request: &VolumeRequest,
     ) -> Result<VolumeMount, Error> {
-        let (name, copy) = (name_for_task(task, &request.target), request.wants_copy());
+        let name = name_for_task(task, &request.target);
+        let copy = request.wants_copy();
         let options = &request.options.driver_config.options;
         if !options.is_empty() {
             let data = local::data(&name, options).await?;
@@ -183,7 +184,8 @@ impl VolumeStore {
         let volume = self.create(new).await?;
         let copy = request.wants_copy();
         if volume.is_of_plugin() {
-            let (driver, name) = (&volume.driver, &volume.name);
+            let driver = &volume.driver;
+            let name = &volume.name;
             if !of_plugins.contains_key(name) {
                 if volume.mounted_for.contains(&task) {
                     // An earlier daemon has requested this, but may not have received the response. If
@@ -192,7 +194,8 @@ impl VolumeStore {
                     drop(unmounted.await);
                 }
                 // Recorded first, so that the next daemon unmounts it if this one crashes.
-                let (shared, mounted) = (Arc::clone(&self.shared), name.clone());
+                let shared = Arc::clone(&self.shared);
+                let mounted = name.clone();
                 blocking(move || shared.note_mounted(&mounted, task)).await?;
                 let plugins = &self.shared.plugins;
                 let mount = || plugins.mount(driver, name, task.as_str());
@@ -211,10 +214,7 @@ impl VolumeStore {
             return Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy));
         }
         let shared = Arc::clone(&self.shared);
-        let must_copy = move || match copy {
-            true => shared.begin_copy(&volume, task),
-            false => Ok(false),
-        };
+        let must_copy = move || if copy { shared.begin_copy(&volume, task) } else { Ok(false) };
         let copy = blocking(must_copy).await?;
         Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy))
     }
@@ -228,8 +228,10 @@ impl VolumeStore {
         };
         user.has_container = true;
         let names = user.volumes.clone();
-        let volumes = names.iter().filter_map(|name| state.volumes.get(name));
-        let volumes = volumes.filter(|volume| volume.has_directory() && volume.owner.is_none());
+        let volumes = names
+            .iter()
+            .filter_map(|name| state.volumes.get(name))
+            .filter(|volume| volume.has_directory() && volume.owner.is_none());
         let with_copier =
             |volume: &Volume| (volume.clone(), state.copying.get(&volume.name).copied());
         let volumes: Vec<(Volume, Option<TaskId>)> = volumes.map(with_copier).collect();
@@ -259,8 +261,10 @@ impl VolumeStore {
         for volume in state.volumes.values_mut() {
             // The file still contains the task until the plugin has responded.
             if volume.mounted_for.remove(&task) {
-                let (shared, volume) = (Arc::clone(&self.shared), volume.clone());
-                let (key, unmounting) = ((volume.name.clone(), task), Unmounting::default());
+                let shared = Arc::clone(&self.shared);
+                let volume = volume.clone();
+                let key = (volume.name.clone(), task);
+                let unmounting = Unmounting::default();
                 state.unmounting.insert(key.clone(), unmounting.clone());
                 self.shared.tasks.spawn(async move {
                     let _done = unmounting.done.drop_guard();
@@ -348,7 +352,8 @@ impl Shared {
     }
 
     async fn unmount(self: Arc<Self>, volume: Volume, task: TaskId, hurry: CancellationToken) {
-        let (driver, name) = (&volume.driver, &volume.name);
+        let driver = &volume.driver;
+        let name = &volume.name;
         for attempt in 1..=UNMOUNT_ATTEMPTS {
             match self.plugins.unmount(driver, name, task.as_str()).await {
                 Ok(()) => break,

@@ -106,7 +106,8 @@ impl Directory {
 
     /// Creates the directory of a volume.
     pub(crate) fn create(&self, volume: &Volume) -> Result<(), FileError> {
-        let (new, place) = (self.0.join(NEW), self.0.join(&volume.name));
+        let new = self.0.join(NEW);
+        let place = self.0.join(&volume.name);
         let create = || -> io::Result<()> {
             files::create_private_dir(&new)?;
             if volume.has_directory() {
@@ -163,7 +164,8 @@ impl Directory {
     /// Prepares a volume for the files of an image. Returns whether they must be copied. `is_unused`
     /// tells whether no container uses the volume.
     pub(crate) fn begin_copy(&self, volume: &Volume, is_unused: bool) -> Result<bool, FileError> {
-        let (data, marker) = (self.data(volume), self.marker(volume));
+        let data = self.data(volume);
+        let marker = self.marker(volume);
         let is_interrupted = std::fs::read(&marker).is_ok_and(|text| text != USED);
         if is_interrupted && is_unused {
             self.discard(&data)?;
@@ -181,7 +183,8 @@ impl Directory {
 
     /// Makes copied files durable, and only then declares them complete.
     pub(crate) fn finish_copy(&self, volume: &Volume) -> Result<(), FileError> {
-        let (data, marker) = (self.data(volume), self.marker(volume));
+        let data = self.data(volume);
+        let marker = self.marker(volume);
         if !marker.exists() {
             return Ok(());
         }
@@ -242,7 +245,8 @@ impl Directory {
 /// Size of all files in a directory, in bytes. Files that are removed in the meantime do not count.
 #[must_use]
 pub fn size(dir: &Path) -> u64 {
-    let (mut bytes, mut dirs) = (0, vec![dir.to_owned()]);
+    let mut bytes = 0;
+    let mut dirs = vec![dir.to_owned()];
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
             // Does not follow links.
@@ -263,7 +267,7 @@ fn is_newer(text: &[u8]) -> bool {
     struct Versioned {
         version: Option<u32>,
     }
-    serde_json::from_slice(text).is_ok_and(|it: Versioned| it.version > Some(VERSION))
+    serde_json::from_slice(text).is_ok_and(|stored: Versioned| stored.version > Some(VERSION))
 }
 
 fn plain(name: String) -> Volume {
@@ -284,8 +288,8 @@ fn make_dir(path: &Path) -> io::Result<()> {
 /// Names of the entries of a directory that are text.
 fn names(dir: &Path) -> Result<Vec<String>, FileError> {
     let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
-    let names = entries.map(|entry| Ok(entry?.file_name().into_string().ok()));
-    let names: io::Result<Vec<_>> = names.collect();
+    let names: io::Result<Vec<_>> =
+        entries.map(|entry| Ok(entry?.file_name().into_string().ok())).collect();
     let names = names.map_err(failed_to("read", dir))?;
     Ok(names.into_iter().flatten().collect())
 }

@@ -17,7 +17,7 @@ pub(crate) fn bound_directory(options: &Labels) -> Option<PathBuf> {
     let option = |key| options.get(key).map_or("", String::as_str);
     let mut mount_options = option("o").split(',');
     let is_bind = matches!(option("type"), "none" | "bind")
-        || mount_options.any(|it| matches!(it, "bind" | "rbind"));
+        || mount_options.any(|option| matches!(option, "bind" | "rbind"));
     is_bind.then(|| PathBuf::from(option("device")))
 }
 
@@ -25,13 +25,16 @@ pub(crate) fn bound_directory(options: &Labels) -> Option<PathBuf> {
 pub(crate) async fn data(volume: &str, options: &Labels) -> Result<VolumeData, Error> {
     let invalid = |problem: String| Error::InvalidDriver { volume: volume.to_owned(), problem };
     if let Some(path) = bound_directory(options) {
-        return match path.is_absolute() {
-            true => Ok(VolumeData::HostDirectory(path)),
-            false => Err(invalid(format!("the device {path:?} must be an absolute path"))),
+        return if path.is_absolute() {
+            Ok(VolumeData::HostDirectory(path))
+        } else {
+            Err(invalid(format!("the device {path:?} must be an absolute path")))
         };
     }
     let option = |key| options.get(key).cloned().unwrap_or_default();
-    let (fs_type, device, options) = (option("type"), option("device"), option("o"));
+    let fs_type = option("type");
+    let device = option("device");
+    let options = option("o");
     let options = match server(&fs_type, &device, &options) {
         None => options,
         Some(host) => with_address(&options, &host).await.map_err(invalid)?,
@@ -65,15 +68,18 @@ async fn with_address(options: &str, host: &str) -> Result<String, String> {
     let address: IpAddr = match host.parse() {
         Ok(address) => address,
         Err(_) => {
-            let found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host((host, 0))).await;
-            let found = found.map_err(|_| format!("no address found for {host:?} in time"))?;
-            let found = found.map_err(|error| format!("no address found for {host:?}: {error}"));
+            let found = tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host((host, 0)))
+                .await
+                .map_err(|_| format!("no address found for {host:?} in time"))?
+                .map_err(|error| format!("no address found for {host:?}: {error}"));
             let first = found?.next();
             first.ok_or_else(|| format!("no address found for {host:?}"))?.ip()
         }
     };
-    let others = options.split(',').filter(|option| !option.starts_with("addr="));
-    let others = others.filter(|option| !option.is_empty());
+    let others = options
+        .split(',')
+        .filter(|option| !option.starts_with("addr="))
+        .filter(|option| !option.is_empty());
     Ok(others.fold(format!("addr={address}"), |all, option| all + "," + option))
 }
 

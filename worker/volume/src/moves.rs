@@ -115,7 +115,8 @@ impl VolumeStore {
         names: &BTreeSet<String>,
         is_switched: bool,
     ) -> Result<(), Error> {
-        let (shared, directory) = (&self.shared, &self.shared.directory);
+        let shared = &self.shared;
+        let directory = &self.shared.directory;
         let _writing = shared.begin_write();
         let fenced: Vec<(Volume, Fence)> = {
             let state = shared.lock();
@@ -126,8 +127,9 @@ impl VolumeStore {
                 return Err(purpose.busy(name));
             }
             let volumes = state.volumes.values();
-            let fenced = volumes.filter_map(|volume| Some((volume, volume.fence?)));
-            let fenced = fenced.filter(|(_, fence)| fence.id == id);
+            let fenced = volumes
+                .filter_map(|volume| Some((volume, volume.fence?)))
+                .filter(|(_, fence)| fence.id == id);
             fenced.map(|(volume, fence)| (volume.clone(), fence)).collect()
         };
         for (mut volume, fence) in fenced {

@@ -111,11 +111,12 @@ impl Plugins {
     ) -> Result<bool, Error> {
         let doing = "create a volume";
         let plugin = self.plugin(driver, doing).await?;
-        let (nothing, queried) = (Labels::new(), self.options.query_max);
+        let nothing = Labels::new();
+        let queried = self.options.query_max;
         // The configuration of a managed plugin has its kind, so it need not know this request.
         if plugin.managed.is_none() {
             let activated = plugin.call("Plugin.Activate", &nothing, doing, queried).await?;
-            if !activated.implements.iter().any(|it| it == "VolumeDriver") {
+            if !activated.implements.iter().any(|interface| interface == "VolumeDriver") {
                 return Err(plugin.failed(doing, "it is not a volume driver"));
             }
         }
@@ -135,7 +136,9 @@ impl Plugins {
         let response = self.change(&plugin, "VolumeDriver.Mount", name, id, doing).await?;
         let path = PathBuf::from(response.mountpoint.unwrap_or_default());
         let problem = |problem: &str| Err(plugin.failed(doing, &format!("{path:?} {problem}")));
-        if !path.is_absolute() || path.components().any(|it| it == Component::ParentDir) {
+        if !path.is_absolute()
+            || path.components().any(|component| component == Component::ParentDir)
+        {
             return problem("is not an absolute path");
         }
         if let Some(managed) = &plugin.managed {
@@ -174,7 +177,8 @@ impl Plugins {
         volume: &Volume,
         request: impl Fn() -> F,
     ) -> Result<T, Error> {
-        let (driver, name) = (&volume.driver, &volume.name);
+        let driver = &volume.driver;
+        let name = &volume.name;
         let error = match Box::pin(request()).await {
             Err(error) if self.managed.is_ready(driver) => error,
             result => return result,
@@ -216,8 +220,8 @@ impl Plugins {
 
     /// Finds a plugin. Waits for a managed one that is starting.
     async fn plugin<'a>(&self, name: &'a str, doing: &'static str) -> Result<Plugin<'a>, Error> {
-        let managed = self.managed.ready(name).await;
-        let managed = managed.map_err(|reason| failed(name, doing, &reason))?;
+        let managed =
+            self.managed.ready(name).await.map_err(|reason| failed(name, doing, &reason))?;
         let socket = match &managed {
             Some(managed) => Ok(managed.socket.clone()),
             None => discovery::socket(&self.options, name),
@@ -244,8 +248,8 @@ impl Plugin<'_> {
         limit: Duration,
     ) -> Result<Response, Error> {
         let body = serde_json::to_vec(request).expect("names and options become JSON");
-        let response = self.within(limit, method, body).await;
-        let response = response.map_err(|reason| self.failed(doing, &reason))?;
+        let response =
+            self.within(limit, method, body).await.map_err(|reason| self.failed(doing, &reason))?;
         match response.err.as_deref() {
             None | Some("") => Ok(response),
             Some(reason) => Err(self.failed(doing, reason)),
@@ -255,8 +259,10 @@ impl Plugin<'_> {
     /// Fails only without a response. Any error of the plugin means that it does not have the volume.
     async fn has_volume(&self, name: &str, limit: Duration) -> Result<bool, Error> {
         let body = serde_json::json!({"Name": name}).to_string().into_bytes();
-        let response = self.within(limit, "VolumeDriver.Get", body).await;
-        let response = response.map_err(|reason| self.failed("find a volume", &reason))?;
+        let response = self
+            .within(limit, "VolumeDriver.Get", body)
+            .await
+            .map_err(|reason| self.failed("find a volume", &reason))?;
         Ok(response.volume.is_some() && response.err.is_none_or(|reason| reason.is_empty()))
     }
 
@@ -272,8 +278,9 @@ impl Plugin<'_> {
 
     async fn send(&self, method: &str, body: Vec<u8>) -> Result<Response, String> {
         let text = |error: &dyn std::fmt::Display| error.to_string();
-        let stream = UnixStream::connect(&self.socket).await;
-        let stream = stream.map_err(|error| format!("{}: {error}", self.socket.display()))?;
+        let stream = UnixStream::connect(&self.socket)
+            .await
+            .map_err(|error| format!("{}: {error}", self.socket.display()))?;
         let connected = http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = connected.map_err(|error| text(&error))?;
         let request = Request::post(format!("/{method}"))
@@ -283,11 +290,13 @@ impl Plugin<'_> {
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| text(&error))?;
         let exchange = async {
-            let response = sender.send_request(request).await;
-            let response = response.map_err(|error| text(&error))?;
+            let response = sender.send_request(request).await.map_err(|error| text(&error))?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
-            let body = body.await.map_err(|error| text(&error))?.to_bytes();
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(|error| text(&error))?
+                .to_bytes();
             match (decode(&body), status.is_success()) {
                 (Ok(response), is_success) if is_success || response.err.is_some() => Ok(response),
                 (Err(error), true) => Err(format!("invalid response: {error}")),

@@ -27,8 +27,8 @@ impl VolumeStore {
     pub fn disable_unused_plugin(&self, name: &str) -> Result<(), Error> {
         // Mounts are recorded under this lock before they are requested.
         let state = self.shared.lock();
-        for volume in state.volumes.values().filter(|it| it.driver == name) {
-            let mut users = volume.mounted_for.iter().filter_map(|it| state.users.get(it));
+        for volume in state.volumes.values().filter(|volume| volume.driver == name) {
+            let mut users = volume.mounted_for.iter().filter_map(|user| state.users.get(user));
             if let Some(user) = users.find(|user| user.activity != Activity::Idle) {
                 return Err(Error::InUse {
                     volume: volume.name.clone(),
@@ -48,7 +48,7 @@ impl VolumeStore {
     /// The name of any volume of a plugin.
     pub fn volume_of_plugin(&self, name: &str) -> Option<String> {
         let state = self.shared.lock();
-        let volume = state.volumes.values().find(|it| it.driver == name);
+        let volume = state.volumes.values().find(|volume| volume.driver == name);
         volume.map(|volume| volume.name.clone())
     }
 }

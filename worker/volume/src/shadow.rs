@@ -81,12 +81,13 @@ impl Shadow {
         let source = &self.source;
         let (reader, writer) = io::pipe().map_err(failed_to("copy", source))?;
         std::thread::scope(|scope| {
-            let sending = std::thread::Builder::new().spawn_scoped(scope, || {
-                let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
-                sender.pass(source, now_secs, &mut writer)?;
-                writer.flush()
-            });
-            let sending = sending.map_err(failed_to("copy", source))?;
+            let sending = std::thread::Builder::new()
+                .spawn_scoped(scope, || {
+                    let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+                    sender.pass(source, now_secs, &mut writer)?;
+                    writer.flush()
+                })
+                .map_err(failed_to("copy", source))?;
             let received = receiver.pass(&mut BufReader::with_capacity(BUFFER_BYTES, reader));
             match sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
                 // The other side only notices the end of the pipe.

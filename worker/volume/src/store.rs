@@ -194,10 +194,12 @@ impl Shared {
     }
 
     fn summary(&self, state: &State, volume: &Volume) -> VolumeSummary {
-        let mountpoint = match volume.has_directory() {
-            true => Some(self.directory.data(volume)),
-            false if volume.is_of_plugin() => None,
-            false => local::bound_directory(&volume.options),
+        let mountpoint = if volume.has_directory() {
+            Some(self.directory.data(volume))
+        } else if volume.is_of_plugin() {
+            None
+        } else {
+            local::bound_directory(&volume.options)
         };
         let users = state.users_of(&volume.name);
         VolumeSummary {
@@ -345,9 +347,10 @@ impl VolumeStore {
             let state = self.shared.lock();
             state.check_present(&new.name)?;
             if let Some(volume) = state.volumes.get(&new.name) {
-                return match volume.has_driver(&new.driver) {
-                    true => Ok(volume.clone()),
-                    false => Err(Error::Exists { volume: new.name, driver: volume.driver.clone() }),
+                return if volume.has_driver(&new.driver) {
+                    Ok(volume.clone())
+                } else {
+                    Err(Error::Exists { volume: new.name, driver: volume.driver.clone() })
                 };
             }
         }
@@ -362,11 +365,13 @@ impl VolumeStore {
             Some(binds) => !binds,
             None => {
                 new.driver.name = self.shared.plugins.managed.driver(&new.driver.name);
-                let (driver, options) = (&new.driver.name, &new.driver.options);
+                let driver = &new.driver.name;
+                let options = &new.driver.options;
                 self.shared.plugins.create(driver, &new.name, options).await?
             }
         };
-        let (this, volume) = (self.clone(), Volume::new(new, is_shared));
+        let this = self.clone();
+        let volume = Volume::new(new, is_shared);
         blocking(move || {
             let shared = &this.shared;
             let _writing = shared.begin_write();
@@ -410,9 +415,11 @@ impl VolumeStore {
     ///
     /// Volumes of plugins and those with options stay, as in Docker: other machines may use their data.
     pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
-        let (mut removed, mut reclaimed_bytes) = (vec![], 0);
+        let mut removed = vec![];
+        let mut reclaimed_bytes = 0;
         for name in names {
-            let (store, volume) = (self.clone(), name.clone());
+            let store = self.clone();
+            let volume = name.clone();
             let size = blocking(move || {
                 let found = store.get(&volume).ok()?.volume;
                 found.check_unfenced().ok()?;

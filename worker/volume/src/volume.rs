@@ -74,10 +74,7 @@ pub(crate) struct Fence {
 
 impl Volume {
     pub(crate) fn new(new: NewVolume, is_shared: bool) -> Self {
-        let driver = match new.driver.is_local() {
-            true => LOCAL_DRIVER.to_owned(),
-            false => new.driver.name,
-        };
+        let driver = if new.driver.is_local() { LOCAL_DRIVER.to_owned() } else { new.driver.name };
         Self {
             version: FormatVersion,
             name: new.name,
@@ -95,12 +92,10 @@ impl Volume {
 
     /// Whether a request for `driver` means this volume.
     pub(crate) fn has_driver(&self, driver: &DriverConfig) -> bool {
-        let is_same = match driver.is_local() {
-            true => self.driver == LOCAL_DRIVER,
-            false => {
-                self.driver == driver.name
-                    || plugin_name(&driver.name).as_ref() == Some(&self.driver)
-            }
+        let is_same = if driver.is_local() {
+            self.driver == LOCAL_DRIVER
+        } else {
+            self.driver == driver.name || plugin_name(&driver.name).as_ref() == Some(&self.driver)
         };
         *driver == DriverConfig::default()
             || is_same && (driver.options.is_empty() || driver.options == self.options)

@@ -94,7 +94,8 @@ async fn attributes_owners_and_special_files_survive_an_archive() {
     import(&store, "copy", false, &export(&store, "db")).unwrap();
 
     let describe = |path: PathBuf| {
-        let (found, mut value) = (path.symlink_metadata().ok()?, [0; 8]);
+        let found = path.symlink_metadata().ok()?;
+        let mut value = [0; 8];
         let length = getxattr(&path, "user.kind", &mut value).unwrap_or_default();
         let owner = (found.uid(), found.gid());
         Some((found.mode(), owner, found.rdev(), value[..length].to_vec()))
@@ -172,7 +173,8 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
     std::fs::write(&outside, "kept").unwrap();
     let owner = outside.metadata().unwrap();
     let archive = |kind: tar::EntryType| {
-        let (mut builder, mut header) = (tar::Builder::new(vec![]), tar::Header::new_gnu());
+        let mut builder = tar::Builder::new(vec![]);
+        let mut header = tar::Header::new_gnu();
         header.set_entry_type(kind);
         header.set_mode(0o666);
         header.set_uid(owner.uid().into());
@@ -234,7 +236,8 @@ async fn block_of_zeros_in_other_data_changes_nothing() {
     let store = open(dir.path());
     create(&store, "backup", "old").await;
     create(&store, "db", "new").await;
-    let (archive, zeros) = (export(&store, "backup"), vec![0_u8; 1024]);
+    let archive = export(&store, "backup");
+    let zeros = vec![0_u8; 1024];
     for (file, expected) in [
         (vec![0; 512], "is not a tar archive"),
         ([&zeros[..], b"superblock"].concat(), "is not a tar archive"),

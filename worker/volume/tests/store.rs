@@ -25,7 +25,7 @@ fn new(name: &str) -> NewVolume {
 }
 
 fn names(store: &VolumeStore) -> Vec<String> {
-    store.list().into_iter().map(|it| it.volume.name).collect()
+    store.list().into_iter().map(|summary| summary.volume.name).collect()
 }
 
 fn request(name: &str) -> VolumeRequest {
@@ -37,8 +37,8 @@ async fn volumes_and_labels_are_stored() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let labels = [("team".to_owned(), "shop".to_owned())];
-    let created = store.create(NewVolume { labels: labels.clone().into(), ..new("db") });
-    let created = created.await.unwrap();
+    let created =
+        store.create(NewVolume { labels: labels.clone().into(), ..new("db") }).await.unwrap();
     assert_eq!(store.create(new("db")).await.unwrap(), created, "the same volume");
     let other = NewVolume {
         driver: DriverConfig {
@@ -95,7 +95,8 @@ async fn volume_in_use_is_not_removed() {
 async fn only_one_container_copies_files_of_its_image() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let (first, second) = (TaskId::from_number(1), TaskId::from_number(2));
+    let first = TaskId::from_number(1);
+    let second = TaskId::from_number(2);
     let mounts = store.attach(first, "db.1", &[request("db")]).await.unwrap();
     assert!(mounts[0].copy);
     let waiting = store.attach(second, "db.2", &[request("db")]).await.unwrap_err();
@@ -170,7 +171,7 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
 }
 
 async fn until_received(requests: &Mutex<Vec<String>>, method: &str) {
-    let is_received = || requests.lock().unwrap().iter().any(|it| it == method);
+    let is_received = || requests.lock().unwrap().iter().any(|request| request == method);
     let received = async {
         while !is_received() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -222,7 +223,7 @@ async fn plugin_unmounts_as_often_as_it_mounts() {
     store.release(task).unwrap();
     until_received(&requests, "VolumeDriver.Unmount").await;
     let requests = requests.lock().unwrap();
-    let mounts = requests.iter().filter(|it| *it == "VolumeDriver.Mount");
+    let mounts = requests.iter().filter(|request| *request == "VolumeDriver.Mount");
     assert_eq!(mounts.count(), 1);
 }
 
@@ -240,8 +241,8 @@ async fn repeated_mount_is_unmounted_as_often() {
         attached.await.unwrap();
     }
     let requests = requests.lock().unwrap();
-    let changes = requests.iter().filter(|it| it.ends_with("ount"));
-    let expected = ["Mount", "Unmount", "Mount"].map(|it| format!("VolumeDriver.{it}"));
+    let changes = requests.iter().filter(|request| request.ends_with("ount"));
+    let expected = ["Mount", "Unmount", "Mount"].map(|method| format!("VolumeDriver.{method}"));
     assert!(changes.eq(&expected), "{requests:?}");
 }
 
@@ -262,8 +263,8 @@ async fn unmount_precedes_the_next_mount_and_the_removal() {
     store.release(task).unwrap();
     store.remove("media").await.unwrap();
     let requests = requests.lock().unwrap();
-    let expected = ["Mount", "Unmount", "Mount", "Unmount", "Remove"];
-    let expected = expected.map(|it| format!("VolumeDriver.{it}"));
+    let expected = ["Mount", "Unmount", "Mount", "Unmount", "Remove"]
+        .map(|method| format!("VolumeDriver.{method}"));
     assert!(requests.ends_with(&expected), "{requests:?}");
 }
 

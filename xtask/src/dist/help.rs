@@ -164,10 +164,7 @@ fn append(text: &mut String, line: &str) {
 /// Escapes the characters that are special in man pages.
 fn escape(text: &str) -> String {
     let text = text.replace('\\', "\\e").replace('-', "\\-").replace('"', "\\(dq");
-    match text.starts_with(['.', '\'']) {
-        true => format!("\\&{text}"),
-        false => text,
-    }
+    if text.starts_with(['.', '\'']) { format!("\\&{text}") } else { text }
 }
 
 /// Creates the man pages of a program and all its commands: their names and contents.
@@ -180,8 +177,7 @@ pub(super) fn man_pages(
     let name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
     for (command, help) in Help::all(&|| release.run(program), Vec::new())? {
-        let name = [&[name.display().to_string()][..], &command].concat();
-        let name = name.join("-");
+        let name = [&[name.display().to_string()][..], &command].concat().join("-");
         let page = help.man_page(&name, manual, date);
         pages.push((format!("{name}.{manual}"), page));
     }

@@ -72,7 +72,8 @@ pub(crate) fn for_tests(programs: &Path, parent: &Path, url: &str) -> Result<Pat
 
 /// Returns the URL and the file of the key.
 pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a str>)> {
-    let (mut url, mut key) = (None, None);
+    let mut url = None;
+    let mut key = None;
     while let [option, rest @ ..] = options {
         let (name, value, rest) = match (option.split_once('='), rest) {
             (Some((name, value)), _) => (name, Some(value), rest),
@@ -93,7 +94,7 @@ pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a 
     let is_local = base == "http://127.0.0.1"
         || ["http://127.0.0.1:", "http://127.0.0.1/"].iter().any(|start| base.starts_with(start));
     // Users paste the URL into a shell, and the installer appends file names to it.
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~:/%+=".contains(it);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~:/%+=".contains(c);
     ensure!(
         (base.starts_with("https://") || is_local) && base.chars().all(is_plain),
         "--url {url:?} is not valid: use the https URL of a directory without a query, or \
@@ -188,8 +189,10 @@ impl Site {
         pack(&new)?;
 
         let files = files(&new)?;
-        let names = files.iter().filter_map(|file| file.file_name());
-        let names = names.filter(|name| !name.as_encoded_bytes().ends_with(b".sha256"));
+        let names = files
+            .iter()
+            .filter_map(|file| file.file_name())
+            .filter(|name| !name.as_encoded_bytes().ends_with(b".sha256"));
         let sums = output(Command::new("sha256sum").current_dir(&new).args(names))?;
         tree::create(&new.join("SHA256SUMS"), sums.as_bytes(), 0o644)?;
         let mut sign = Command::new("openssl");
@@ -208,8 +211,10 @@ fn dependencies() -> Result<String> {
     list.args(["--prefix", "none", "--format", "{p}: {l}"]);
     let list = output(list.args(super::package_options()))?;
     let own = format!("({}", build::root().display());
-    let lines = list.lines().map(|line| line.trim_end_matches(" (*)"));
-    let lines = lines.filter(|line| !line.is_empty() && !line.contains(&own));
+    let lines = list
+        .lines()
+        .map(|line| line.trim_end_matches(" (*)"))
+        .filter(|line| !line.is_empty() && !line.contains(&own));
     let mut text = LINKED.to_owned();
     for line in lines.collect::<BTreeSet<_>>() {
         ensure!(!line.trim_end().ends_with(':'), "{line} names no license");

@@ -57,8 +57,8 @@ pub(super) fn write(
     let options = help::daemon_options(release, &programs.join("swarmd"))?;
     create(&root.join("etc/default/swarmd"), options.as_bytes(), 0o644)?;
 
-    let service = std::fs::read_to_string(build::root().join("deploy/systemd/swarmd.service"))?;
-    let service = service.replace("/usr/local/", &format!("/{prefix}/"));
+    let service = std::fs::read_to_string(build::root().join("deploy/systemd/swarmd.service"))?
+        .replace("/usr/local/", &format!("/{prefix}/"));
     let units = root.join(system).join("systemd/system");
     create(&units.join("swarmd.service"), service.as_bytes(), 0o644)?;
     copy_deployment_files(root, layout)

@@ -76,8 +76,7 @@ impl Job<'_> {
     /// the gaps at the end.
     fn rank(&self) -> (usize, bool, bool) {
         let name = self.test.as_deref().unwrap_or(&self.program.package);
-        let position = LONGEST.iter().position(|long| *long == name);
-        let position = position.unwrap_or(LONGEST.len());
+        let position = LONGEST.iter().position(|long| *long == name).unwrap_or(LONGEST.len());
         (position, !self.is_slow(), self.test.is_none())
     }
 }
@@ -286,7 +285,8 @@ mod tests {
 
     #[test]
     fn swarms_and_slow_tests_are_jobs_of_their_own() {
-        let (swarms, other) = (program(SWARMS), program("other"));
+        let swarms = program(SWARMS);
+        let other = program("other");
         assert_eq!(names(&jobs(&swarms, &["a", "b"])), ["a", "b"]);
         let mixed = jobs(&other, &["a", "slow::b", "c"]);
         assert_eq!(names(&mixed), ["slow::b", "other"]);
@@ -309,7 +309,8 @@ mod tests {
 
     #[test]
     fn longest_jobs_start_first() {
-        let (swarms, other) = (program(SWARMS), program("other"));
+        let swarms = program(SWARMS);
+        let other = program("other");
         let mut all = jobs(&other, &["a"]);
         all.extend(jobs(&swarms, &["b", LONGEST[0]]));
         select(&mut all, Size::Long);

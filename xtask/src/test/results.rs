@@ -92,7 +92,8 @@ impl Results {
 
     pub(super) fn summary(&self) -> String {
         let tests: BTreeSet<_> = self.skipped.iter().map(|skipped| &skipped.test).collect();
-        let (failed, skipped) = (self.failed.len(), tests.len());
+        let failed = self.failed.len();
+        let skipped = tests.len();
         let passed = self.passed.saturating_sub(skipped);
         format!("{passed} passed, {failed} failed, {skipped} skipped")
     }

@@ -147,7 +147,8 @@ impl Control {
     }
 
     async fn solve(&self, request: wire::SolveRequest) -> Result<wire::SolveResponse, Status> {
-        let (build, mut senders) = (self.build(&request.id)?, None);
+        let build = self.build(&request.id)?;
+        let mut senders = None;
         build.send_modify(|build| {
             senders = build.sender.take().zip(build.result_sender.take());
             build.session.get_or_insert_with(|| request.session.clone());
@@ -200,8 +201,8 @@ impl Control {
         self.build(id)?.send_modify(|build| events = build.events.take());
         let mut events =
             events.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
-        let (events, mut steps) =
-            (stream::poll_fn(move |context| events.poll_recv(context)), Steps::new(id));
+        let events = stream::poll_fn(move |context| events.poll_recv(context));
+        let mut steps = Steps::new(id);
         Ok(events.map(move |event| Ok(steps.status(event, Timestamp::now()))).boxed())
     }
 
@@ -211,7 +212,8 @@ impl Control {
         request: wire::FrontendRequest,
     ) -> Result<wire::FrontendResponse, Status> {
         check_frontend(&request.frontend, &request.options)?;
-        let (build, mut result) = (self.build(id)?, wire::FrontendResult::default());
+        let build = self.build(id)?;
+        let mut result = wire::FrontendResult::default();
         match request.options.get("requestid").map(String::as_str) {
             None => {
                 let inputs = self.inputs(id, &request.inputs)?;
@@ -297,8 +299,9 @@ impl Control {
             bytes: Some(request.reserved_bytes.max(request.used_bytes_max))
                 .filter(|bytes| *bytes > 0),
         };
-        let bytes = disk::prune_cache(&self.api, kept).await;
-        let bytes = bytes.map_err(|error| Status::unknown(error.message))?;
+        let bytes = disk::prune_cache(&self.api, kept)
+            .await
+            .map_err(|error| Status::unknown(error.message))?;
         Ok(stream::iter((bytes > 0).then(|| Ok(record(bytes)))).boxed())
     }
 }

@@ -117,15 +117,19 @@ impl Delivery<'_> {
         let Some(image) = self.built.image else {
             return Ok(Delivered::default());
         };
-        let (store, names) = (&self.api.machine.images, &self.options.request.names);
+        let store = &self.api.machine.images;
+        let names = &self.options.request.names;
         let is_kept = !names.is_empty() || self.outputs.iter().any(is_image);
-        let (builder, mut all) = (self.api.builder()?.clone(), self.built.images());
+        let builder = self.api.builder()?.clone();
+        let mut all = self.built.images();
         self.api.builds.record(store, names, &all);
         let ids = all.clone();
         let pinned =
-            blocking(move || ids.iter().map(|id| builder.pin(*id)).collect::<Result<Vec<_>, _>>());
-        let pinned = pinned.await.map_err(|error| failure::chain(&error));
-        let (mut exported, mut pushed) = (Ok(()), None);
+            blocking(move || ids.iter().map(|id| builder.pin(*id)).collect::<Result<Vec<_>, _>>())
+                .await
+                .map_err(|error| failure::chain(&error));
+        let mut exported = Ok(());
+        let mut pushed = None;
         if !self.outputs.is_empty() {
             let title = if is_kept { "exporting to image" } else { "exporting to client" };
             let exporting = Box::pin(self.export(image, &mut pushed));

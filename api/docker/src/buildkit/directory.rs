@@ -47,7 +47,8 @@ impl Directory {
             packets: packets.await.map_err(|status| reason(&status))?,
             files: vec![],
         };
-        let (mut listed, mut bytes) = (vec![], 0);
+        let mut listed = vec![];
+        let mut bytes = 0;
         for id in 0.. {
             let Some(stat) = directory.next(Packet::STAT).await?.stat else {
                 break;
@@ -76,8 +77,9 @@ impl Directory {
         let is_file = |file: &ContextFile| matches!(file.kind, FileKind::File { .. });
         let is_directory =
             |file: &ContextFile| file.path == path && file.kind == FileKind::Directory;
-        let position = listed.iter().position(is_file);
-        let Some(position) = position.filter(|_| !listed.iter().any(is_directory)) else {
+        let Some(position) =
+            listed.iter().position(is_file).filter(|_| !listed.iter().any(is_directory))
+        else {
             return Ok(None);
         };
         directory.request(Packet::REQUEST, directory.files[position].0);
@@ -103,8 +105,9 @@ impl Directory {
         let files = numbers.iter().map(|number| self.files.get(*number as usize).copied());
         let files: Vec<_> = { files.collect::<Option<_>>() }.ok_or("the file is not listed")?;
         let mut waiting: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
-        let (mut unrequested, mut ahead_bytes, mut waiting_bytes) =
-            (files.iter().peekable(), 0_u64, 0);
+        let mut unrequested = files.iter().peekable();
+        let mut ahead_bytes = 0_u64;
+        let mut waiting_bytes = 0;
         for (&file, (id, size)) in numbers.iter().zip(&files) {
             while let Some((id, size)) = unrequested.next_if(|(_, size)| {
                 let fits = ahead_bytes.saturating_add(*size) <= AHEAD_BYTES_MAX;

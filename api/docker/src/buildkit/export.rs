@@ -34,8 +34,10 @@ pub(super) async fn send(
     names: &[Reference],
 ) -> Result<(), String> {
     // A client requests the files of a directory in any order.
-    let (builder, state_dir) = (api.builder()?.clone(), api.state_dir.clone());
-    let (images, is_image) = (api.machine.images.clone(), matches!(kind, "oci" | "docker"));
+    let builder = api.builder()?.clone();
+    let state_dir = api.state_dir.clone();
+    let images = api.machine.images.clone();
+    let is_image = matches!(kind, "oci" | "docker");
     let mut keys: Vec<String> = names.iter().map(Reference::canonical).collect();
     if keys.is_empty() {
         keys.push(image.to_string());
@@ -50,8 +52,9 @@ pub(super) async fn send(
             written.map_err(|error| failure::chain(&error))?;
         }
         Ok::<_, String>(Arc::new(file))
-    });
-    let (archive, number) = (archive.await?, number.to_string());
+    })
+    .await?;
+    let number = number.to_string();
     let sent = if kind == "local" {
         send_directory(session, &number, archive).await
     } else {
@@ -79,8 +82,12 @@ async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> 
     let listed = Arc::clone(&archive);
     let files = blocking(move || list(&listed)).await?;
     let (mut sender, packets) = mpsc::channel(1);
-    let stats = files.iter().map(|(stat, _)| Some(stat.clone())).chain([None]);
-    let stats: Vec<_> = stats.map(|stat| Packet { stat, ..Packet::default() }).collect();
+    let stats: Vec<_> = files
+        .iter()
+        .map(|(stat, _)| Some(stat.clone()))
+        .chain([None])
+        .map(|stat| Packet { stat, ..Packet::default() })
+        .collect();
     let headers = [(OUTPUT, number)];
     let mut requests = session.call(CALL, &headers, stream::iter(stats).chain(packets)).await?;
     // The call reports why it has ended.
@@ -115,7 +122,8 @@ fn chunks(
 ) -> stream::BoxStream<'static, io::Result<Vec<u8>>> {
     let file = Arc::clone(file);
     let chunks = stream::iter(0..bytes.div_ceil(CHUNK_BYTES)).then(move |number| {
-        let (file, offset) = (Arc::clone(&file), number * CHUNK_BYTES);
+        let file = Arc::clone(&file);
+        let offset = number * CHUNK_BYTES;
         let length = usize::try_from(CHUNK_BYTES.min(bytes - offset)).expect("a chunk is small");
         blocking(move || {
             let mut data = vec![0; length];
@@ -137,7 +145,8 @@ fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
     let mut files: BTreeMap<Vec<String>, (Stat, u64)> = BTreeMap::new();
     for entry in tar::Archive::new(BufReader::new(archive)).entries_with_seek()? {
         let entry = entry?;
-        let (header, path) = (entry.header(), names(&entry.path_bytes()));
+        let header = entry.header();
+        let path = names(&entry.path_bytes());
         let link = entry.link_name_bytes().unwrap_or_default();
         let mode = header.mode()?;
         let special = Stat::SPECIAL.iter().filter(|(_, linux)| mode & linux != 0);
@@ -158,7 +167,8 @@ fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
                 stat.link = String::from_utf8_lossy(&link).into_owned();
             }
             (EntryType::Link, Some((first, content))) => {
-                (stat, start) = (Stat { path: stat.path, ..first.clone() }, *content);
+                stat = Stat { path: stat.path, ..first.clone() };
+                start = *content;
             }
             _ => continue,
         }

@@ -86,8 +86,8 @@ impl Job {
         delivery::check(&self.outputs, &mut self.options.request, !self.session.is_empty())?;
         caller.state().archive = self.archive.take();
         if !self.session.is_empty() {
-            let session = api.builds.sessions.find(&self.session).await;
-            let session = session.map_err(|it| reason(&it))?;
+            let session =
+                api.builds.sessions.find(&self.session).await.map_err(|error| reason(&error))?;
             let title = format!(
                 "[internal] load build definition from {}",
                 self.options.request.dockerfile_path
@@ -112,8 +112,9 @@ impl Job {
     /// Gets the Dockerfile and its `.dockerignore` file, or the archive that has them.
     async fn load(&mut self, session: &Session, caller: &mut Caller) -> Result<(), String> {
         if let Some(path) = &self.options.upload {
-            let parts = session.upload(path).await.map_err(|it| reason(&it))?;
-            let chunks = parts.map(|part| part.map(|it| it.data.into()).map_err(|it| reason(&it)));
+            let parts = session.upload(path).await.map_err(|error| reason(&error))?;
+            let chunks =
+                parts.map(|part| part.map(|part| part.data.into()).map_err(|error| reason(&error)));
             caller.state().archive = Some(chunks.boxed());
         }
         let (Some(directory), request) =

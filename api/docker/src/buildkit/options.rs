@@ -67,7 +67,8 @@ impl Options {
 
     /// The context is an archive that does not come from the session.
     pub(crate) fn with_archive(mut self) -> Self {
-        (self.request.context, self.dockerfile_directory) = (ContextSource::Archive, None);
+        self.request.context = ContextSource::Archive;
+        self.dockerfile_directory = None;
         self
     }
 
@@ -91,8 +92,8 @@ impl Options {
                 return Err("only one registry is supported".to_owned());
             }
             "registry" => {
-                let name = names(std::iter::once(attribute("ref")))?.pop();
-                let name = name.ok_or("it needs ref=IMAGE")?;
+                let name =
+                    names(std::iter::once(attribute("ref")))?.pop().ok_or("it needs ref=IMAGE")?;
                 request.cache_to = Some(CacheTarget::Image(Some(name)));
                 request.omits_other_stages = attribute("mode") != "max";
                 self.ignores_cache_errors = is_true(attribute("ignore-error"));

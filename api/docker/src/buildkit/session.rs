@@ -83,7 +83,8 @@ impl Session {
             tonic::client::Grpc::with_origin(service, Uri::from_static("http://session"));
         let messages: stream::BoxStream<'static, Sent> = Box::pin(messages);
         let request = Request::from_parts(metadata(headers), Extensions::new(), messages);
-        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+        let path = PathAndQuery::from_static(path);
+        let codec = ProstCodec::default();
         Ok(grpc.streaming(request, path, codec).await?.into_inner())
     }
 
@@ -117,8 +118,9 @@ impl Session {
     /// Connects a program to an SSH agent of the client, until one of them closes the connection.
     pub(crate) async fn forward_agent(&self, id: &str, program: UnixStream) -> Result<(), Status> {
         let (input, mut output) = program.into_split();
-        let input = ReaderStream::new(input).filter_map(|data| ready(data.ok()));
-        let input = input.map(|data| Data { data: data.into() });
+        let input = ReaderStream::new(input)
+            .filter_map(|data| ready(data.ok()))
+            .map(|data| Data { data: data.into() });
         let headers = [("buildkit.ssh.id", id)];
         let mut answers =
             self.call("/moby.sshforward.v1.SSH/ForwardAgent", &headers, input).await?;
@@ -153,8 +155,8 @@ impl Session {
 /// Headers only have ASCII. If one value of a key has more, all are encoded, and another header says so.
 fn metadata(headers: &[(&'static str, &str)]) -> MetadataMap {
     let is_plain = |value: &str| value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-    let encoded = headers.iter().filter(|(_, value)| !is_plain(value));
-    let encoded: BTreeSet<&str> = encoded.map(|(key, _)| *key).collect();
+    let encoded: BTreeSet<&str> =
+        headers.iter().filter(|(_, value)| !is_plain(value)).map(|(key, _)| *key).collect();
     let mut metadata = MetadataMap::new();
     for (key, value) in headers {
         let value = if encoded.contains(key) {

@@ -25,7 +25,8 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let described = target.describe().await?;
     described.check_awake()?;
-    let (query, config) = (&request.query, described.config);
+    let query = &request.query;
+    let config = described.config;
     let keys = session::detach_keys(query.get("detachKeys"))?;
     let streams = Streams {
         stdin: query.flag("stdin") && config.open_stdin,
@@ -34,16 +35,18 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
         is_framed: !config.tty,
         detach_keys: config.tty.then_some(keys),
     };
-    let (with_logs, is_followed) = (query.flag("logs"), query.flag("stream"));
+    let with_logs = query.flag("logs");
+    let is_followed = query.flag("stream");
     // The program can end before a client asks for all of its output.
     if !is_followed || with_logs && described.state.status == "exited" {
         return earlier_output(request, &target, &streams, with_logs).await;
     }
     let api = Arc::clone(&request.api);
     let slot = api.containers.reserve()?;
-    let size = match config.tty {
-        true => api.containers.terminals.of(target.id, &api.machine.containers),
-        false => watch::Sender::default(),
+    let size = if config.tty {
+        api.containers.terminals.of(target.id, &api.machine.containers)
+    } else {
+        watch::Sender::default()
     };
     let sizes = size.subscribe();
     let terminal = *size.borrow();

@@ -15,10 +15,7 @@ use crate::wire::host_config::HostConfig;
 use crate::{Error, parameters, refused};
 
 fn done(has_changed: bool) -> Answer {
-    Ok(empty(match has_changed {
-        true => StatusCode::NO_CONTENT,
-        false => StatusCode::NOT_MODIFIED,
-    }))
+    Ok(empty(if has_changed { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }))
 }
 
 pub(crate) async fn start(mut request: Request) -> Answer {
@@ -116,7 +113,8 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let mut new: HostConfig = refused::decode(object, refused::CONTAINER_UPDATE)?;
     let restart = new.restart()?;
     let target = Target::of(&mut request).await?;
-    let (local, key) = (target.containers(), target.own_key()?);
+    let local = target.containers();
+    let key = target.own_key()?;
     let before = local.get_local(key)?;
     let requested = new.continue_from(&before.spec);
     let mut resources = before.spec.task.resources.clone();
@@ -135,7 +133,8 @@ pub(crate) async fn remove(mut request: Request) -> Answer {
         request.api.machine.containers.unlink(request.key()).await?;
         return done(true);
     }
-    let (force, with_volumes) = (request.query.flag("force"), request.query.flag("v"));
+    let force = request.query.flag("force");
+    let with_volumes = request.query.flag("v");
     let target = Target::of(&mut request).await?;
     if target.key.trim_start_matches('/').contains('/') {
         return Err(Error::invalid(format!(

@@ -27,7 +27,8 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         control_api::validate::healthcheck(check)?;
     }
     control_api::validate::resources(&spec.task.resources)?;
-    let (api, platform) = (&request.api, request.query.get("platform"));
+    let api = &request.api;
+    let platform = request.query.get("platform");
     if keeps_cmd || !platform.is_empty() {
         compare_with_image(api, &mut spec, platform, keeps_cmd).await?;
     }
@@ -67,15 +68,16 @@ async fn compare_with_image(
         (os, Some(architecture)) => (os, architecture),
     };
     let is_unknown = image.architecture.is_empty();
-    match os == "linux"
+    if os == "linux"
         && (is_unknown || platform::same_architecture(architecture, &image.architecture))
     {
-        true => Ok(()),
+        Ok(())
+    } else {
         // Clients pull the image then.
-        false => Err(Error::not_found(format!(
+        Err(Error::not_found(format!(
             "image with reference {name} was found but its platform (linux/{}) does not match the specified \
              platform ({wanted})",
             image.architecture
-        ))),
+        )))
     }
 }

@@ -71,7 +71,8 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 
 pub(crate) async fn start(mut request: Request) -> Answer {
     let start: ExecStart = request.json().await?;
-    let (exec, api) = (find(&request)?, Arc::clone(&request.api));
+    let exec = find(&request)?;
+    let api = Arc::clone(&request.api);
     let target = Target::find(Arc::clone(&api), request.origin, exec.container.clone()).await?;
     let described = target.describe().await?;
     described.check_running()?;
@@ -113,9 +114,10 @@ impl Run {
             }
             is_first
         });
-        match is_first {
-            true => Ok(Self(exec)),
-            false => Err(Error::conflict(format!("exec command {} has already run", exec.id))),
+        if is_first {
+            Ok(Self(exec))
+        } else {
+            Err(Error::conflict(format!("exec command {} has already run", exec.id)))
         }
     }
 
@@ -199,7 +201,8 @@ impl Drop for Run {
 }
 
 pub(crate) async fn resize(request: Request) -> Answer {
-    let (exec, size) = (find(&request)?, session::terminal_size(&request.query)?);
+    let exec = find(&request)?;
+    let size = session::terminal_size(&request.query)?;
     let api = Arc::clone(&request.api);
     let target = Target::find(api, request.origin, exec.container.clone()).await?;
     target.describe().await?.check_running()?;
@@ -213,7 +216,8 @@ pub(crate) async fn inspect(request: Request) -> Answer {
     if container.await.is_err_and(|error| error.status == http::StatusCode::NOT_FOUND) {
         return Err(unknown(&request));
     }
-    let (config, state) = (&exec.config, *exec.state.borrow());
+    let config = &exec.config;
+    let state = *exec.state.borrow();
     let exit_code = match state {
         State::Exited(code) => Some(code),
         State::Created | State::Running => None,

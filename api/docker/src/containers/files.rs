@@ -54,8 +54,12 @@ pub(crate) async fn describe(mut request: Request) -> Answer {
 
 async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
     let request = target.request(GetFileRequest { path });
-    let file = target.client().get_file(request).await;
-    let file = file.map_err(|status| renamed(target, status))?.into_inner();
+    let file = target
+        .client()
+        .get_file(request)
+        .await
+        .map_err(|status| renamed(target, status))?
+        .into_inner();
     let stat = json!({
         "name": file.name,
         "size": file.size,
@@ -83,8 +87,9 @@ fn go_mode(mode: u32) -> u32 {
         0o140_000 => 1 << 24,
         _ => 0,
     };
-    let special = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)].into_iter();
-    let special = special.filter(|(bit, _)| mode & bit != 0);
+    let special = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)]
+        .into_iter()
+        .filter(|(bit, _)| mode & bit != 0);
     special.fold(kind | mode & 0o777, |all, (_, bit)| all | bit)
 }
 
@@ -115,8 +120,7 @@ where
     Error: From<E>,
 {
     let first = parts.try_next().await?;
-    let parts = stream::iter(first.map(Ok)).chain(parts);
-    let parts = parts.try_filter(|part| ready(!part.is_empty()));
+    let parts = stream::iter(first.map(Ok)).chain(parts).try_filter(|part| ready(!part.is_empty()));
     Ok(response::stream(Some(kind), parts.map_ok(Bytes::from).map_err(io::Error::other)))
 }
 
@@ -170,8 +174,11 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
     let mut changes = vec![];
     while let Some(part) = parts.message().await? {
         // The numbers of the kinds are those of Docker.
-        changes
-            .extend(part.changes.into_iter().map(|it| json!({"Path": it.path, "Kind": it.kind})));
+        changes.extend(
+            part.changes
+                .into_iter()
+                .map(|change| json!({"Path": change.path, "Kind": change.kind})),
+        );
     }
     ok(&(!changes.is_empty()).then_some(changes))
 }
@@ -193,8 +200,11 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
     let query = &request.query;
     let key = query.get("container").to_owned();
     let target = Target::find(Arc::clone(&request.api), request.origin, key).await?;
-    let lines = query.all("changes").flat_map(str::lines);
-    let lines = lines.filter(|line| !line.trim().is_empty()).map(str::to_owned);
+    let lines = query
+        .all("changes")
+        .flat_map(str::lines)
+        .filter(|line| !line.trim().is_empty())
+        .map(str::to_owned);
     let commit = Commit {
         image: match (query.get("repo"), query.get("tag")) {
             (name @ "", _) | (name, "") => name.to_owned(),

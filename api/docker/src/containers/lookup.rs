@@ -96,9 +96,10 @@ impl Described {
     }
 
     pub(super) fn check_running(&self) -> Result<(), Error> {
-        match self.state.running {
-            true => Ok(()),
-            false => Err(Error::conflict(format!("container {} is not running", self.id))),
+        if self.state.running {
+            Ok(())
+        } else {
+            Err(Error::conflict(format!("container {} is not running", self.id)))
         }
     }
 }
@@ -181,7 +182,8 @@ impl Target {
 
 /// Finds a task by its name or its complete container ID, and on this machine by the start of this ID.
 async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
-    let (containers, cluster) = (&api.machine.containers, api.daemon.cluster());
+    let containers = &api.machine.containers;
+    let cluster = api.daemon.cluster();
     // Clients also ask for images here, whose names have further characters.
     if key.contains('.') && !key.contains([':', '/', '@']) {
         // The managers know the latest task of a slot. Without a quorum, only this machine's are certain.

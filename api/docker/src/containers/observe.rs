@@ -166,7 +166,7 @@ pub(crate) async fn top(mut request: Request) -> Answer {
     let request = target.request(ListProcessesRequest { ps_args });
     let list = target.client().list_processes(request).await?.into_inner();
     target.report("top", &[]).await;
-    let processes: Vec<_> = list.processes.into_iter().map(|it| it.values).collect();
+    let processes: Vec<_> = list.processes.into_iter().map(|process| process.values).collect();
     ok(&json!({"Titles": list.titles, "Processes": processes}))
 }
 
@@ -191,8 +191,9 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
     };
     let stopped = previous.clone();
     // It ends with the container.
-    let measured = responses.map_ok(|mut response| response.containers.pop());
-    let measured = measured.try_take_while(|it| ready(Ok(it.is_some())));
+    let measured = responses
+        .map_ok(|mut response| response.containers.pop())
+        .try_take_while(|container| ready(Ok(container.is_some())));
     let all = measured.map_ok(move |measured| {
         previous = previous.next(&measured.unwrap_or_default());
         previous.clone()

@@ -156,8 +156,10 @@ impl Session {
 
 async fn next(responses: &mut Streaming<ExecResponse>) -> Result<Event, Status> {
     loop {
-        let response = responses.message().await?;
-        let response = response.ok_or_else(|| Status::aborted("the container was removed"))?;
+        let response = responses
+            .message()
+            .await?
+            .ok_or_else(|| Status::aborted("the container was removed"))?;
         // Otherwise it is a response of a newer node.
         if let Some(event) = response.response {
             return Ok(event);

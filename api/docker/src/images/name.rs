@@ -31,9 +31,10 @@ fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
     let parse = |text: &str| {
         if text.starts_with('{') {
             let fields = serde_json::from_str::<PlatformFields>(text);
-            return Ok(fields.map_err(|it| Error::field("platform", it))?.into());
+            return Ok(fields.map_err(|error| Error::field("platform", error))?.into());
         }
-        let (own, text) = (Platform::current(), text.to_ascii_lowercase());
+        let own = Platform::current();
+        let text = text.to_ascii_lowercase();
         let mut parts = text.splitn(3, '/');
         Ok(match [(); 3].map(|()| parts.next().unwrap_or_default()) {
             ["linux", "", ""] => own,
@@ -54,7 +55,7 @@ fn is_same(first: &Platform, second: &Platform) -> bool {
 /// Rejects a request for images of another platform than that of this machine.
 pub(crate) fn require_own_platform(query: &Query) -> Result<(), Error> {
     let own = Platform::current();
-    match platforms(query)?.iter().find(|it| !is_same(it, &own)) {
+    match platforms(query)?.iter().find(|platform| !is_same(platform, &own)) {
         Some(other) => Err(Error::field(
             "platform",
             format!("{other} is not supported: this node receives images for {own}"),
@@ -69,7 +70,7 @@ pub(crate) fn require_platform(query: &Query, image: &ImageDetails) -> Result<()
         variant: image.variant.clone(),
         ..Platform::new(&image.os, &image.architecture)
     };
-    match platforms(query)?.iter().find(|it| !is_same(it, &actual)) {
+    match platforms(query)?.iter().find(|platform| !is_same(platform, &actual)) {
         Some(other) => Err(Error::not_found(format!(
             "image {} was found but does not match the specified platform: wanted {other}, actual {actual}",
             image.id

@@ -53,8 +53,8 @@ impl Execs {
         let mut all = self.all();
         if all.len() >= EXECS_MAX {
             // Fewer sessions than this can run.
-            let idle = all.iter().filter(|(_, it)| *it.state.borrow() != State::Running);
-            let oldest = idle.min_by_key(|(_, it)| it.created).map(|(id, _)| id.clone());
+            let idle = all.iter().filter(|(_, exec)| *exec.state.borrow() != State::Running);
+            let oldest = idle.min_by_key(|(_, exec)| exec.created).map(|(id, _)| id.clone());
             all.remove(&oldest.unwrap_or_default());
         }
         all.insert(id.clone(), Arc::new(exec));

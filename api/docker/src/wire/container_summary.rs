@@ -72,15 +72,17 @@ impl ContainerSummary {
         document.mounts.sort_by(|one, other| one.destination.cmp(&other.destination));
         for endpoint in document.network_settings.networks.values_mut() {
             // As in Docker, only the description of a single container has these.
-            (endpoint.links, endpoint.aliases, endpoint.dns_names) = (None, None, None);
+            endpoint.links = None;
+            endpoint.aliases = None;
+            endpoint.dns_names = None;
             endpoint.driver_opts = None;
         }
-        let words = container.command.iter().map(|word| match word.contains(' ') {
-            true => format!("'{word}'"),
-            false => word.clone(),
-        });
-        let names = link_names.iter().chain([&container.name]);
-        let mut names: Vec<String> = names.map(|name| format!("/{name}")).collect();
+        let words = container
+            .command
+            .iter()
+            .map(|word| if word.contains(' ') { format!("'{word}'") } else { word.clone() });
+        let mut names: Vec<String> =
+            link_names.iter().chain([&container.name]).map(|name| format!("/{name}")).collect();
         names.sort_unstable();
         Self {
             names,

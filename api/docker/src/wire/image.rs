@@ -102,17 +102,21 @@ pub(crate) struct HistoryItem {
 
 /// The steps of an image, starting with the newest. Only that one is an image.
 pub(crate) fn history(image: &ImageDetails, entries: Vec<HistoryEntry>) -> Vec<HistoryItem> {
-    let items = entries.into_iter().rev().map(|entry| HistoryItem {
-        id: "<missing>".to_owned(),
-        created: seconds(entry.created),
-        created_by: entry.created_by,
-        tags: vec![],
-        size: entry.size_bytes,
-        comment: entry.comment,
-    });
-    let mut items: Vec<_> = items.collect();
+    let mut items: Vec<_> = entries
+        .into_iter()
+        .rev()
+        .map(|entry| HistoryItem {
+            id: "<missing>".to_owned(),
+            created: seconds(entry.created),
+            created_by: entry.created_by,
+            tags: vec![],
+            size: entry.size_bytes,
+            comment: entry.comment,
+        })
+        .collect();
     if let Some(newest) = items.first_mut() {
-        (newest.id, newest.tags) = (image.id.to_string(), texts(&image.names));
+        newest.id = image.id.to_string();
+        newest.tags = texts(&image.names);
     }
     items
 }

@@ -63,7 +63,7 @@ impl Builds for BuildsService {
         let builder = self.builder()?;
         let is_local = request.extensions().get::<TasksOnly>().is_none();
         let mut requests = request.into_inner();
-        let first = requests.message().await?.and_then(|it| it.request);
+        let first = requests.message().await?.and_then(|message| message.request);
         let Some(Part::Start(start)) = first else {
             let problem = "the first message must describe the build";
             return Err(Status::invalid_argument(problem));
@@ -72,8 +72,8 @@ impl Builds for BuildsService {
             let problem = "security.insecure is only allowed on the socket of the node that builds";
             return Err(Status::permission_denied(problem));
         }
-        let delivery = Delivery::new(builder, self.api.images.clone(), &start);
-        let delivery = delivery.map_err(Status::invalid_argument)?;
+        let delivery = Delivery::new(builder, self.api.images.clone(), &start)
+            .map_err(Status::invalid_argument)?;
         let shells = self.shells.clone();
         Ok(Response::new(respond(&self.builds, |responses| async move {
             let client = RemoteClient::new(responses, &start, shells);
@@ -93,7 +93,7 @@ impl Builds for BuildsService {
         &self,
         request: Request<Streaming<ExecRequest>>,
     ) -> Result<Response<Self::ShellStream>, Status> {
-        let key = request.metadata().get(SHELL_KEY).and_then(|it| it.to_str().ok());
+        let key = request.metadata().get(SHELL_KEY).and_then(|value| value.to_str().ok());
         let shell = key.and_then(|key| self.shells.take(key));
         let (process, used) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
         Ok(Response::new(respond(&self.builds, |responses| async move {
@@ -108,8 +108,12 @@ impl Builds for BuildsService {
         &self,
         request: Request<wire::ReadStepRequest>,
     ) -> Result<Response<Self::ReadStepStream>, Status> {
-        let (builder, key) = (self.builder()?, request.get_ref().key.parse());
-        let key = key.map_err(|_| Status::invalid_argument("the key is not a digest"))?;
+        let builder = self.builder()?;
+        let key = request
+            .get_ref()
+            .key
+            .parse()
+            .map_err(|_| Status::invalid_argument("the key is not a digest"))?;
         Ok(Response::new(respond(&self.builds, |responses| async move {
             let message = |data| wire::ReadStepResponse { data };
             let sent = send_written(responses, message, move |out| builder.write_step(key, out));
@@ -169,9 +173,10 @@ struct Messages<F>(F);
 impl<F: Fn(Vec<u8>) -> bool> Write for Messages<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let part = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        match part.is_empty() || self.0(part.to_vec()) {
-            true => Ok(part.len()),
-            false => Err(io::ErrorKind::ConnectionAborted.into()),
+        if part.is_empty() || self.0(part.to_vec()) {
+            Ok(part.len())
+        } else {
+            Err(io::ErrorKind::ConnectionAborted.into())
         }
     }
 

@@ -58,7 +58,8 @@ impl Rpc for ContainersService {
         &self,
         request: Request<Streaming<wire::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
-        let (key, exit_code) = (key(&request)?, ExitCode::of(&request));
+        let key = key(&request)?;
+        let exit_code = ExitCode::of(&request);
         let requests = request.into_inner();
         self.streams.execute(&key, requests, exit_code).await
     }
@@ -67,7 +68,8 @@ impl Rpc for ContainersService {
         &self,
         request: Request<Streaming<wire::ExecRequest>>,
     ) -> Result<Response<Self::AttachStream>, Status> {
-        let (key, exit_code) = (key(&request)?, ExitCode::of(&request));
+        let key = key(&request)?;
+        let exit_code = ExitCode::of(&request);
         let responses = self.streams.attach_client(&key, request.into_inner(), exit_code).await;
         responses.map(Response::new)
     }
@@ -201,7 +203,8 @@ impl Rpc for ContainersService {
         &self,
         request: Request<wire::StopRequest>,
     ) -> Result<Response<wire::StopResponse>, Status> {
-        let (key, request) = (key(&request)?, request.into_inner());
+        let key = key(&request)?;
+        let request = request.into_inner();
         let options = StopOptions {
             signal: request.signal.map(signal).transpose()?,
             grace: request.grace_period.map(Duration::from_nanos),
@@ -214,7 +217,8 @@ impl Rpc for ContainersService {
         &self,
         request: Request<wire::KillRequest>,
     ) -> Result<Response<wire::KillResponse>, Status> {
-        let (key, signal) = (key(&request)?, signal(request.get_ref().signal)?);
+        let key = key(&request)?;
+        let signal = signal(request.get_ref().signal)?;
         self.api.kill_any(&key, signal).await.map_err(status::of)?;
         Ok(Response::new(wire::KillResponse {}))
     }

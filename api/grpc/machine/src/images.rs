@@ -177,8 +177,8 @@ impl Rpc for ImagesService {
         let request = request.into_inner();
         let name = reference(&request.name)?;
         let credentials = credentials_of(&request.credentials)?;
-        let keys = request.public_keys.iter().map(|key| public_key(key));
-        let keys: Vec<PublicKey> = keys.collect::<Result<_, _>>()?;
+        let keys: Vec<PublicKey> =
+            request.public_keys.iter().map(|key| public_key(key)).collect::<Result<_, _>>()?;
         let verified =
             call(self.images.verify(name, &keys, request.remote, credentials.as_ref())).await?;
         Ok(Response::new(VerifyImageResponse {
@@ -194,8 +194,12 @@ impl Rpc for ImagesService {
         let request = request.into_inner();
         let credentials = credentials_of(&request.credentials)?
             .ok_or_else(|| Status::invalid_argument("the request has no credentials"))?;
-        let checked = self.images.registry().login(&request.registry, &credentials).await;
-        let checked = checked.map_err(|error| Status::unknown(chain(&error)))?;
+        let checked = self
+            .images
+            .registry()
+            .login(&request.registry, &credentials)
+            .await
+            .map_err(|error| Status::unknown(chain(&error)))?;
         Ok(Response::new(LoginResponse {
             credentials: serde_json::to_vec(&checked).expect("texts become JSON"),
         }))
@@ -208,8 +212,12 @@ impl Rpc for ImagesService {
         let request = request.into_inner();
         let name = reference(&request.repository)?;
         let credentials = credentials_of(&request.credentials)?;
-        let tags = self.images.registry().tags(&name, credentials.as_ref()).await;
-        let tags = tags.map_err(|error| Status::unknown(chain(&error)))?;
+        let tags = self
+            .images
+            .registry()
+            .tags(&name, credentials.as_ref())
+            .await
+            .map_err(|error| Status::unknown(chain(&error)))?;
         Ok(Response::new(ListTagsResponse { tags }))
     }
 
@@ -242,8 +250,7 @@ impl Rpc for ImagesService {
         request: Request<GetHistoryRequest>,
     ) -> Result<Response<GetHistoryResponse>, Status> {
         let key = request.into_inner().key;
-        let entries = call(self.images.history(key)).await?;
-        let entries = entries.into_iter().map(|entry| HistoryEntry {
+        let entries = call(self.images.history(key)).await?.into_iter().map(|entry| HistoryEntry {
             created: entry.created.0,
             created_by: entry.created_by,
             comment: entry.comment,

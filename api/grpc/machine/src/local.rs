@@ -27,8 +27,7 @@ impl Rpc for LocalContainersService {
         request: Request<wire::CreateRequest>,
     ) -> Result<Response<wire::CreateResponse>, Status> {
         let wire::CreateRequest { name, spec } = request.into_inner();
-        let spec = LocalSpec::try_from(spec.unwrap_or_default());
-        let spec = spec.map_err(status::invalid)?;
+        let spec = LocalSpec::try_from(spec.unwrap_or_default()).map_err(status::invalid)?;
         let created = self.0.create(&name, spec).await.map_err(status::of)?;
         Ok(Response::new(wire::CreateResponse {
             id: created.id,
@@ -99,7 +98,8 @@ impl Rpc for LocalContainersService {
             unlinked.map_err(status::of)?;
             return Ok(Response::new(wire::RemoveResponse {}));
         }
-        let (force, with_volumes) = (request.force, request.with_volumes);
+        let force = request.force;
+        let with_volumes = request.with_volumes;
         let removed = self.0.remove(&request.key, force, with_volumes).await;
         removed.map_err(status::of)?;
         Ok(Response::new(wire::RemoveResponse {}))
@@ -120,12 +120,17 @@ impl Rpc for LocalContainersService {
         request: Request<wire::UpdateRequest>,
     ) -> Result<Response<wire::UpdateResponse>, Status> {
         let mut request = request.into_inner();
-        let restart = request.restart.take().map(RestartPolicy::try_from);
-        let restart = restart.transpose();
-        let restart = restart.map_err(status::invalid)?;
-        let weight = request.block_io_weight.map(u16::try_from).transpose();
-        let weight =
-            weight.map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
+        let restart = request
+            .restart
+            .take()
+            .map(RestartPolicy::try_from)
+            .transpose()
+            .map_err(status::invalid)?;
+        let weight = request
+            .block_io_weight
+            .map(u16::try_from)
+            .transpose()
+            .map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
         let key = std::mem::take(&mut request.key);
         let updated = self.0.update(&key, restart, move |resources, cpu_period_us| {
             if request.nano_cpus.is_some() {
@@ -162,8 +167,8 @@ impl Rpc for LocalContainersService {
             with_size: request.with_size,
             with_details: request.with_details,
         };
-        let containers = self.0.list(options).await.map_err(status::of)?;
-        let containers = containers.into_iter().map(message).collect();
+        let containers =
+            self.0.list(options).await.map_err(status::of)?.into_iter().map(message).collect();
         Ok(Response::new(wire::ListResponse { containers }))
     }
 

@@ -21,8 +21,7 @@ impl LocalNetworks for NetworksService {
         request: Request<wire::CreateNetworkRequest>,
     ) -> Result<Response<wire::CreateNetworkResponse>, Status> {
         let spec = request.into_inner().spec.unwrap_or_default();
-        let spec = NetworkSpec::try_from(spec);
-        let spec = spec.map_err(status::invalid)?;
+        let spec = NetworkSpec::try_from(spec).map_err(status::invalid)?;
         let created = self.0.create(spec).await;
         let id = created.map_err(status::of)?.to_string();
         Ok(Response::new(wire::CreateNetworkResponse { id }))
@@ -32,8 +31,7 @@ impl LocalNetworks for NetworksService {
         &self,
         _: Request<wire::ListNetworksRequest>,
     ) -> Result<Response<wire::ListNetworksResponse>, Status> {
-        let networks = self.0.list().map_err(status::of)?.into_iter();
-        let networks = networks.map(message).collect();
+        let networks = self.0.list().map_err(status::of)?.into_iter().map(message).collect();
         Ok(Response::new(wire::ListNetworksResponse { networks }))
     }
 
@@ -61,8 +59,8 @@ impl LocalNetworks for NetworksService {
         request: Request<wire::ConnectNetworkRequest>,
     ) -> Result<Response<wire::ConnectNetworkResponse>, Status> {
         let wire::ConnectNetworkRequest { container, endpoint, links } = request.into_inner();
-        let endpoint = NetworkEndpoint::try_from(endpoint.unwrap_or_default());
-        let endpoint = endpoint.map_err(status::invalid)?;
+        let endpoint =
+            NetworkEndpoint::try_from(endpoint.unwrap_or_default()).map_err(status::invalid)?;
         let connected = self.0.connect(&container, endpoint, links).await;
         connected.map_err(status::of)?;
         Ok(Response::new(wire::ConnectNetworkResponse {}))
@@ -73,15 +71,15 @@ impl LocalNetworks for NetworksService {
         request: Request<wire::DisconnectNetworkRequest>,
     ) -> Result<Response<wire::DisconnectNetworkResponse>, Status> {
         let request = request.into_inner();
-        let (container, network) = (&request.container, &request.network);
+        let container = &request.container;
+        let network = &request.network;
         self.0.disconnect(container, network, request.force).await.map_err(status::of)?;
         Ok(Response::new(wire::DisconnectNetworkResponse {}))
     }
 }
 
 fn message(local: LocalNetwork) -> wire::LocalNetwork {
-    let endpoints = local.endpoints.into_iter();
-    let endpoints = endpoints.map(|one| endpoint(one, local.network.id));
+    let endpoints = local.endpoints.into_iter().map(|one| endpoint(one, local.network.id));
     wire::LocalNetwork {
         network: Some((&*local.network).into()),
         predefined: local.is_predefined,

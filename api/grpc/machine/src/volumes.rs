@@ -57,8 +57,10 @@ impl Rpc for VolumesService {
         &self,
         request: Request<ListVolumesRequest>,
     ) -> Result<Response<ListVolumesResponse>, Status> {
-        let volumes = self.0.list(request.get_ref().with_sizes).await;
-        let volumes = volumes
+        let volumes = self
+            .0
+            .list(request.get_ref().with_sizes)
+            .await
             .into_iter()
             .map(|(summary, size_bytes)| Volume { size_bytes, ..message(summary) })
             .collect();
@@ -79,9 +81,11 @@ impl Rpc for VolumesService {
         request: Request<UpdateVolumeRequest>,
     ) -> Result<Response<UpdateVolumeResponse>, Status> {
         let request = request.into_inner();
-        let updated =
-            self.0.update_labels(request.name, request.removed_labels, request.added_labels);
-        let updated = updated.await.map_err(status::of)?;
+        let updated = self
+            .0
+            .update_labels(request.name, request.removed_labels, request.added_labels)
+            .await
+            .map_err(status::of)?;
         let volume = Some(message(updated));
         Ok(Response::new(UpdateVolumeResponse { volume }))
     }

@@ -18,7 +18,8 @@ pub struct Warning {
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (rule, line) = (self.rule.name(), self.lines.first);
+        let rule = self.rule.name();
+        let line = self.lines.first;
         write!(f, "{rule}: {} (line {line})", self.message)
     }
 }
@@ -77,7 +78,8 @@ impl Findings<'_> {
             }
             let is_upper = |text: &str| text.chars().all(char::is_uppercase);
             if is_upper(&from.keyword) != is_upper(&stage.from.keyword) {
-                let (keyword, from) = (&from.keyword, &stage.from.keyword);
+                let keyword = &from.keyword;
+                let from = &stage.from.keyword;
                 let message = format!("'{keyword}' and '{from}' keywords' casing do not match");
                 self.add(Rule::FromAsCasing, &stage.from, message);
             }
@@ -101,8 +103,11 @@ impl Findings<'_> {
         let instructions = file.stages.iter().flat_map(|stage| &stage.instructions);
         let instructions = file.args.iter().chain(instructions);
         let keywords = instructions.map(|at| (at.keyword.as_str(), at.lines, &at.comments));
-        let froms = file.stages.iter().map(|stage| &stage.from);
-        let froms = froms.map(|from| (from.keyword.as_str(), from.lines, &from.comments));
+        let froms = file
+            .stages
+            .iter()
+            .map(|stage| &stage.from)
+            .map(|from| (from.keyword.as_str(), from.lines, &from.comments));
         let all: Vec<_> = keywords.chain(froms).collect();
         let is_lower = |keyword: &str| keyword.chars().all(char::is_lowercase);
         let lower = all.iter().filter(|(keyword, ..)| is_lower(keyword)).count();

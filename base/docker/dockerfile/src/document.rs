@@ -112,8 +112,8 @@ pub fn parse_trigger(text: &str, lines: Lines) -> Result<Located<Instruction>, E
     let raw = scanner::instructions(text, '\\').map_err(in_trigger)?;
     let [raw] = <[RawInstruction; 1]>::try_from(raw)
         .map_err(|_| in_trigger(Error::new(lines, "it must be one instruction")))?;
-    let parsed = Instruction::parse(&raw, '\\');
-    let parsed = parsed.map_err(|problem| in_trigger(located_error(&raw, problem)))?;
+    let parsed = Instruction::parse(&raw, '\\')
+        .map_err(|problem| in_trigger(located_error(&raw, problem)))?;
     Ok(Located { lines, ..Located::new(parsed, raw) })
 }
 

@@ -249,7 +249,8 @@ impl Expansion<'_, '_, '_> {
         let chars: Vec<char> = value.chars().collect();
         let steps_each = if pattern.is_open() { chars.len() } else { 1 };
         check_work(chars.len().saturating_mul(steps_each), &pattern)?;
-        let (mut result, mut at) = (String::new(), 0);
+        let mut result = String::new();
+        let mut at = 0;
         while at < chars.len() {
             let matched = pattern.prefixes(&chars[at..]).last();
             match matched.filter(|length| *length > 0) {

@@ -115,7 +115,8 @@ impl Instruction {
                 if found.pairs.iter().any(|(key, _)| key.is_empty()) {
                     return Err(format!("{name} names can not be blank").into());
                 }
-                let (pairs, is_legacy) = (found.pairs, found.is_legacy);
+                let pairs = found.pairs;
+                let is_legacy = found.is_legacy;
                 match name.as_str() {
                     "ENV" => Self::Env { pairs, is_legacy },
                     _label => Self::Label { pairs, is_legacy },

@@ -77,7 +77,8 @@ impl PathPattern {
         let mut reached = vec![false; self.0.len() + 1];
         reached[0] = true;
         self.skip_directories(&mut reached);
-        let (mut covers, mut matches) = (false, self.0.is_empty());
+        let mut covers = false;
+        let mut matches = self.0.is_empty();
         for name in path.split('/').filter(|name| !name.is_empty()) {
             let mut next = vec![false; reached.len()];
             for (at, part) in self.0.iter().enumerate().filter(|(at, _)| reached[*at]) {

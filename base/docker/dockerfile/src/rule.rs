@@ -80,8 +80,11 @@ impl CheckOptions {
     #[must_use]
     pub fn skips(&self, rule: Rule, comments: &[String]) -> bool {
         let name = rule.name().to_lowercase();
-        let here = comments.iter().filter_map(|text| text.strip_prefix("check="));
-        let here = here.map(Self::parse).flat_map(|options| options.skipped);
+        let here = comments
+            .iter()
+            .filter_map(|text| text.strip_prefix("check="))
+            .map(Self::parse)
+            .flat_map(|options| options.skipped);
         let mut skipped = self.skipped.iter().cloned().chain(here);
         skipped.any(|skipped| skipped == "all" || skipped == name)
     }

@@ -67,8 +67,10 @@ pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> R
         return Ok(());
     }
     let lines = bytes.split(|byte| *byte == b'\n').zip(1_usize..);
-    let invalid = lines.filter(|(line, _)| std::str::from_utf8(line).is_err());
-    let invalid: BTreeSet<usize> = invalid.map(|(_, number)| number).collect();
+    let invalid: BTreeSet<usize> = lines
+        .filter(|(line, _)| std::str::from_utf8(line).is_err())
+        .map(|(_, number)| number)
+        .collect();
     for raw in instructions {
         let documents = raw.heredocs.iter().map(|heredoc| &heredoc.text);
         let mut texts = documents.chain([&raw.name, &raw.arguments]);
@@ -99,7 +101,8 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
         let Some((name, value)) = directive.and_then(|text| text.split_once('=')) else {
             break;
         };
-        let (name, value) = (name.trim().to_lowercase(), value.trim());
+        let name = name.trim().to_lowercase();
+        let value = value.trim();
         let fail = |message: String| Err(Error::new(Lines::at(at + 1), message));
         if !["escape", "syntax", "check"].contains(&name.as_str()) || value.is_empty() {
             break;
@@ -136,7 +139,8 @@ fn is_own_syntax(image: &str) -> bool {
 /// Splits a file into its instructions.
 pub(crate) fn instructions(text: &str, escape: char) -> Result<Vec<RawInstruction>, Error> {
     let mut scanner = Scanner { lines: text.lines().collect(), next: 0, escape };
-    let (mut found, mut comments) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut comments = Vec::new();
     while let Some(line) = scanner.take() {
         let line = line.trim_start();
         if let Some(comment) = line.strip_prefix('#') {
@@ -241,16 +245,15 @@ mod tests {
     use super::*;
 
     fn scan(text: &str) -> Vec<(String, String, usize, usize)> {
-        let found = instructions(text, '\\').unwrap();
-        let found = found.into_iter();
+        let found = instructions(text, '\\').unwrap().into_iter();
         found.map(|raw| (raw.name, raw.arguments, raw.lines.first, raw.lines.last)).collect()
     }
 
     #[test]
     fn continued_lines_are_joined() {
         let text = "\n  RUN a \\  \n# no\n  b \\\n\n c # yes\n\\\nENV x\\\\\nCMD y \\";
-        let expected = [("RUN", "a   b  c # yes", 2, 6), ("ENV", r"x\\", 7, 8), ("CMD", "y", 9, 9)];
-        let expected = expected.map(|(a, b, c, d)| (a.to_owned(), b.to_owned(), c, d));
+        let expected = [("RUN", "a   b  c # yes", 2, 6), ("ENV", r"x\\", 7, 8), ("CMD", "y", 9, 9)]
+            .map(|(a, b, c, d)| (a.to_owned(), b.to_owned(), c, d));
         assert_eq!(scan(text), expected);
     }
 

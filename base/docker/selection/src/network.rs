@@ -20,7 +20,8 @@ pub struct Candidate<'a> {
 impl Candidate<'_> {
     /// Compares it with filters that have the keys [`types::filter::NETWORK`].
     pub fn matches(&self, filters: &Filters<'_>) -> bool {
-        let (id, spec) = (id(self.network, self.is_predefined), &self.network.spec);
+        let id = id(self.network, self.is_predefined);
+        let spec = &self.network.spec;
         let is_builtin = self.is_predefined || spec.ingress;
         let kind = if is_builtin { "builtin" } else { "custom" };
         let scope = if self.is_local { "local" } else { "swarm" };

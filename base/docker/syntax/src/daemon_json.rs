@@ -116,7 +116,8 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
     {
         return Meaning::Unnecessary("");
     }
-    let is_named = |key: &str| key.strip_suffix('*').map_or(key == name, |it| name.starts_with(it));
+    let is_named =
+        |key: &str| key.strip_suffix('*').map_or(key == name, |rest| name.starts_with(rest));
     let found = known().find(|(key, _)| is_named(key));
     found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
 }
@@ -125,7 +126,7 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
 #[must_use]
 pub fn similar(name: &str) -> Option<&'static str> {
     let has_name = |option: &str| option.strip_prefix("--") == Some(name);
-    let of_option = known().find(|(_, meaning)| matches!(meaning, Meaning::Option(it) | Meaning::Adapted(it, _) if has_name(it)));
+    let of_option = known().find(|(_, meaning)| matches!(meaning, Meaning::Option(option) | Meaning::Adapted(option, _) if has_name(option)));
     if let Some((known, _)) = of_option {
         return Some(known);
     }
@@ -133,12 +134,12 @@ pub fn similar(name: &str) -> Option<&'static str> {
 }
 
 fn known() -> impl Iterator<Item = (&'static str, Meaning)> {
-    let options = OPTIONS.map(|(name, it)| (name, Meaning::Option(it)));
+    let options = OPTIONS.map(|(name, option)| (name, Meaning::Option(option)));
     (options.into_iter())
         .chain(ADAPTED.map(|(name, (option, text))| (name, Meaning::Adapted(option, text))))
-        .chain(UNNECESSARY.map(|(name, it)| (name, Meaning::Unnecessary(it))))
-        .chain(DIFFERENT.map(|(name, it)| (name, Meaning::Different(it))))
-        .chain(REFUSED.map(|(name, it)| (name, Meaning::Refused(it))))
+        .chain(UNNECESSARY.map(|(name, reason)| (name, Meaning::Unnecessary(reason))))
+        .chain(DIFFERENT.map(|(name, reason)| (name, Meaning::Different(reason))))
+        .chain(REFUSED.map(|(name, reason)| (name, Meaning::Refused(reason))))
 }
 
 /// One value for each use of an option: `None` for a switch. Empty for the default.
@@ -149,7 +150,7 @@ pub fn values(value: &Value) -> Vec<Option<String>> {
         Value::Null | Value::Bool(false) => vec![],
         Value::String(text) if text.is_empty() => vec![],
         Value::Bool(true) => vec![None],
-        Value::Array(values) => values.iter().map(|it| Some(plain(it))).collect(),
+        Value::Array(values) => values.iter().map(|value| Some(plain(value))).collect(),
         Value::Object(pairs) => pairs.iter().map(pair).collect(),
         value => vec![Some(plain(value))],
     }

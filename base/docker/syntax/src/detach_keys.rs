@@ -79,7 +79,7 @@ mod tests {
             ("ä", None),
         ] {
             let parsed = text.parse::<DetachKeys>().ok();
-            assert_eq!(parsed.map(|it| it.keys).as_deref(), keys, "{text}");
+            assert_eq!(parsed.map(|sequence| sequence.keys).as_deref(), keys, "{text}");
         }
     }
 
@@ -93,8 +93,7 @@ mod tests {
             (&["\x11\x10"], "\x11", false),
         ] {
             let mut keys: DetachKeys = "ctrl-p,ctrl-q".parse().unwrap();
-            let parts = input.iter().map(|part| keys.filter(part.as_bytes()));
-            let parts: Vec<_> = parts.collect();
+            let parts: Vec<_> = input.iter().map(|part| keys.filter(part.as_bytes())).collect();
             let text: Vec<u8> = parts.iter().flat_map(|(text, _)| text.clone()).collect();
             assert_eq!(text, passed.as_bytes(), "{input:?}");
             assert_eq!(parts.last().unwrap().1, is_detached, "{input:?}");

@@ -58,7 +58,8 @@ pub fn go_duration(duration: Duration) -> String {
             let secs = duration.as_secs();
             let rest = nanos % (60 * 1_000_000_000);
             let seconds = format!("{}s", fraction(rest, 1_000_000_000));
-            let (hours, minutes) = (secs / HOUR, secs % HOUR / MINUTE);
+            let hours = secs / HOUR;
+            let minutes = secs % HOUR / MINUTE;
             match (hours, minutes) {
                 (0, 0) => seconds,
                 (0, _) => format!("{minutes}m{seconds}"),

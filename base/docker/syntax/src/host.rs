@@ -60,7 +60,7 @@ mod tests {
             ("host.docker.internal:host-gateway", "host-gateway host.docker.internal"),
             ("host.docker.internal=host-gateway", "host-gateway host.docker.internal"),
         ] {
-            assert_eq!(host(text).map(|it| it.to_string()), Ok(expected.to_owned()));
+            assert_eq!(host(text).map(|host| host.to_string()), Ok(expected.to_owned()));
         }
         for text in [
             "db",

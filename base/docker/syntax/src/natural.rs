@@ -14,7 +14,8 @@ pub fn order(mut a: &str, mut b: &str) -> Ordering {
             }
             continue;
         }
-        let (mut chars_a, mut chars_b) = (a.chars(), b.chars());
+        let mut chars_a = a.chars();
+        let mut chars_b = b.chars();
         match (chars_a.next(), chars_b.next()) {
             (None, None) => return Ordering::Equal,
             (left, right) if left != right => return left.cmp(&right),
@@ -30,7 +31,8 @@ fn leading_digits(text: &str) -> (&str, &str) {
 
 /// Numbers with fewer leading zeros come first if the values are equal.
 fn number_order(a: &str, b: &str) -> Ordering {
-    let (short_a, short_b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
+    let short_a = a.trim_start_matches('0');
+    let short_b = b.trim_start_matches('0');
     let by_value = short_a.len().cmp(&short_b.len()).then_with(|| short_a.cmp(short_b));
     by_value.then(a.len().cmp(&b.len()))
 }

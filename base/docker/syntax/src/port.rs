@@ -47,10 +47,12 @@ fn address(text: &str) -> Result<Option<IpAddr>, String> {
 
 fn long(text: &str) -> Result<Vec<PublishedPort>, String> {
     let mut port = PublishedPort::default();
-    let (mut published, mut target) = (String::new(), None);
+    let mut published = String::new();
+    let mut target = None;
     for field in csv::fields(text)? {
         let (key, value) = field.split_once('=').unwrap_or((&field, ""));
-        let (key, value) = (key.trim().to_ascii_lowercase(), value.trim());
+        let key = key.trim().to_ascii_lowercase();
+        let value = value.trim();
         match (key.as_str(), value) {
             ("prefer-local", "" | "true" | "1") => port.prefer_local = true,
             ("prefer-local", "false" | "0") => port.prefer_local = false,
@@ -100,11 +102,8 @@ fn expand(
         ));
     }
     let published = published.into_iter().flatten().chain(std::iter::repeat(0));
-    let ports = targets.cycle().zip(published).take(count);
-    let ports = ports.map(|(target_port, published_port)| PublishedPort {
-        target_port,
-        published_port,
-        ..template.clone()
+    let ports = targets.cycle().zip(published).take(count).map(|(target_port, published_port)| {
+        PublishedPort { target_port, published_port, ..template.clone() }
     });
     Ok(ports.collect())
 }

@@ -239,9 +239,9 @@ fn devices_are_read_as_by_docker() {
         let names = names.map(|names| -> Vec<_> {
             names.iter().map(|name| format!("nvidia.com/gpu={name}")).collect()
         });
-        let found = gpus(text).ok();
-        let found =
-            found.map(|all| all.into_iter().map(|one| one.path_on_host).collect::<Vec<_>>());
+        let found = gpus(text)
+            .ok()
+            .map(|all| all.into_iter().map(|one| one.path_on_host).collect::<Vec<_>>());
         assert_eq!(found, names, "{text}");
     }
     assert_eq!(generic_resource("gpu=2"), Ok(("gpu".to_owned(), 2)));

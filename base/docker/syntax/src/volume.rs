@@ -8,7 +8,9 @@ use super::mount::{boolean, mount, source};
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that is a path is a bind mount.
 pub fn volume(text: &str) -> Result<Mount, String> {
     let mut parts = text.split(':');
-    let (first, second, third) = (parts.next(), parts.next(), parts.next());
+    let first = parts.next();
+    let second = parts.next();
+    let third = parts.next();
     if parts.next().is_some() {
         return Err("it must be [SOURCE:]TARGET[:OPTIONS]".to_owned());
     }
@@ -27,10 +29,7 @@ pub fn volume(text: &str) -> Result<Mount, String> {
         return Err(format!("the target {target:?} must be an absolute path"));
     }
     let from = source(from);
-    let kind = match from.starts_with('/') {
-        true => MountKind::Bind,
-        false => MountKind::Volume,
-    };
+    let kind = if from.starts_with('/') { MountKind::Bind } else { MountKind::Volume };
     // The keys of `--mount` with the same meaning.
     let mut keys = format!("type={kind},target=/");
     for option in options.split(',').filter(|option| !option.is_empty()) {

@@ -167,7 +167,8 @@ fn amount(value: &Value) -> Result<usize, String> {
 
 /// `pad TEXT BEFORE AFTER`: adds spaces, unless the text is empty.
 fn pad(arguments: &[Value]) -> Called {
-    let (before, after) = (amount(&arguments[1])?, amount(&arguments[2])?);
+    let before = amount(&arguments[1])?;
+    let after = amount(&arguments[2])?;
     map_text("pad", &arguments[0], |text| {
         if text.is_empty() {
             return String::new();

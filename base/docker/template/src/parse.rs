@@ -241,11 +241,14 @@ impl Parser {
         };
         let at = self.at();
         // Each variable is followed by a comma or an operator.
-        let names = self.tokens.drain(..2 * count).filter_map(|token| match token.kind {
-            Kind::Variable(name) => Some(name),
-            _ => None,
-        });
-        let names: Vec<String> = names.collect();
+        let names: Vec<String> = self
+            .tokens
+            .drain(..2 * count)
+            .filter_map(|token| match token.kind {
+                Kind::Variable(name) => Some(name),
+                _ => None,
+            })
+            .collect();
         if names.iter().any(String::is_empty) {
             return Err(TemplateError::new(at, "$ alone cannot be set"));
         }

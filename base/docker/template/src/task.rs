@@ -149,7 +149,8 @@ mod tests {
         let platform = Platform::new("linux", "x86_64");
         let replica = task();
         let global = Task { slot: 0, ..replica.clone() };
-        let (task, node) = (TaskId::from_number(1), NodeId::from_number(3));
+        let task = TaskId::from_number(1);
+        let node = NodeId::from_number(3);
         let service = ServiceId::from_number(2);
         for (text, expected) in [
             ("plain } { text", "plain } { text".to_owned()),

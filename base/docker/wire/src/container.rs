@@ -84,8 +84,11 @@ impl NewContainer {
         let host = &self.host_config;
         host.check()?;
         let endpoints = self.networking_config.endpoints_config.values();
-        let links = endpoints.flat_map(|settings| &settings.links).chain(&host.links);
-        let links: BTreeSet<String> = links.map(|link| plain_link(link)).collect();
+        let links: BTreeSet<String> = endpoints
+            .flat_map(|settings| &settings.links)
+            .chain(&host.links)
+            .map(|link| plain_link(link))
+            .collect();
         let mut task = TaskSpec { log_driver: host.log_driver()?, ..TaskSpec::default() };
         host.apply_resources(&mut task.resources)?;
         let mut spec = LocalSpec {
@@ -135,8 +138,10 @@ impl NewContainer {
         if self.image.is_empty() {
             return Err(Error::field("Image", "it is required"));
         }
-        let (mounts, host) = (self.mounts()?, self.host_config);
-        let (privileges, devices) = (host.privileges()?, host.all_devices()?);
+        let mounts = self.mounts()?;
+        let host = self.host_config;
+        let privileges = host.privileges()?;
+        let devices = host.all_devices()?;
         let grace =
             self.stop_timeout.map(|seconds| syntax::duration::grace_period(&seconds.to_string()));
         let container = ContainerSpec {
@@ -256,8 +261,9 @@ impl NewContainer {
         lines.extend(self.exposed_ports.keys().map(|port| format!("EXPOSE {port}")));
         lines.extend(self.volumes.keys().map(|path| format!("VOLUME {}", json!([path]))));
         let texts =
-            [("USER", self.user), ("WORKDIR", self.working_dir), ("STOPSIGNAL", self.stop_signal)];
-        let texts = texts.into_iter().filter(|(_, value)| !value.is_empty());
+            [("USER", self.user), ("WORKDIR", self.working_dir), ("STOPSIGNAL", self.stop_signal)]
+                .into_iter()
+                .filter(|(_, value)| !value.is_empty());
         lines.extend(texts.map(|(name, value)| format!("{name} {value}")));
         lines
     }

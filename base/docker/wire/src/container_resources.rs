@@ -134,7 +134,8 @@ impl HostConfig {
             let mut limit = DeviceLimit { path, rate, weight: 0 };
             let list = match kind {
                 BlockIoKind::Weight => {
-                    (limit.rate, limit.weight) = (0, u16::try_from(rate).unwrap_or(u16::MAX));
+                    limit.rate = 0;
+                    limit.weight = u16::try_from(rate).unwrap_or(u16::MAX);
                     &mut self.blkio_weight_device
                 }
                 BlockIoKind::ReadBytes => &mut self.blkio_device_read_bps,

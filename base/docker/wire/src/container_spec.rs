@@ -134,8 +134,11 @@ impl ContainerSpec {
         let stored = std::mem::take(spec);
         let secrets = self.secrets.into_iter().map(|one| one.resolve(&stored.secrets));
         let configs = self.configs.into_iter().map(|one| one.resolve(&stored.configs));
-        let mounts = self.mounts.into_iter().enumerate();
-        let mounts = mounts.map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
+        let mounts = self
+            .mounts
+            .into_iter()
+            .enumerate()
+            .map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
         let grace = self.stop_grace_period.map(Duration::from_nanos);
         // Clients send back the default that `insertDefaults` has added, which must not replace the tasks.
         let is_inserted =
@@ -192,12 +195,14 @@ impl ContainerSpec {
 
 /// Splits lines of `/etc/hosts`: each of our entries has one name.
 fn hosts(lines: &[String]) -> Result<Vec<HostAlias>, Error> {
-    let entries = lines.iter().flat_map(|line| {
-        let mut words = line.split_whitespace();
-        let address = words.next().unwrap_or_default();
-        words.map(move |name| HostAlias::try_from(format!("{address} {name}")))
-    });
-    let entries: Result<_, _> = entries.collect();
+    let entries: Result<_, _> = lines
+        .iter()
+        .flat_map(|line| {
+            let mut words = line.split_whitespace();
+            let address = words.next().unwrap_or_default();
+            words.map(move |name| HostAlias::try_from(format!("{address} {name}")))
+        })
+        .collect();
     entries.map_err(|problem| Error::field("ContainerSpec.Hosts", problem))
 }
 
@@ -205,8 +210,8 @@ impl Privileges {
     fn into_stored(self) -> Result<StoredPrivileges, Error> {
         let seccomp = self.seccomp.unwrap_or_default();
         let invalid = |problem| Error::field("ContainerSpec.Privileges.Seccomp.Profile", problem);
-        let profile = STANDARD.decode(seccomp.profile);
-        let profile = profile.map_err(|error| invalid(error.to_string()))?;
+        let profile =
+            STANDARD.decode(seccomp.profile).map_err(|error| invalid(error.to_string()))?;
         let profile = String::from_utf8(profile).map_err(|error| invalid(error.to_string()))?;
         Ok(StoredPrivileges {
             no_new_privileges: self.no_new_privileges,
@@ -261,9 +266,10 @@ fn file(target: &ReferenceTarget) -> Option<FileTarget> {
 impl Secret {
     /// Converts the reference. It keeps the version that the service uses.
     fn resolve(self, stored: &[SecretReference]) -> Result<SecretReference, Error> {
-        let id = self.secret_id.parse();
-        let id =
-            id.map_err(|_| Error::NotFound(format!("secret not found: {}", self.secret_name)))?;
+        let id = self
+            .secret_id
+            .parse()
+            .map_err(|_| Error::NotFound(format!("secret not found: {}", self.secret_name)))?;
         let before: Vec<_> = stored.iter().filter(|before| before.secret_id == id).collect();
         Ok(SecretReference {
             secret_id: id,
@@ -277,9 +283,10 @@ impl Secret {
 impl Config {
     /// Like [`Secret::resolve`].
     fn resolve(self, stored: &[ConfigReference]) -> Result<ConfigReference, Error> {
-        let id = self.config_id.parse();
-        let id =
-            id.map_err(|_| Error::NotFound(format!("config not found: {}", self.config_name)))?;
+        let id = self
+            .config_id
+            .parse()
+            .map_err(|_| Error::NotFound(format!("config not found: {}", self.config_name)))?;
         let before: Vec<_> = stored.iter().filter(|before| before.config_id == id).collect();
         Ok(ConfigReference {
             config_id: id,

@@ -64,8 +64,7 @@ impl Spec {
             let problem = format!("{:?} is not supported: use {TEMPLATING}", templating.name);
             return Err(Error::field("Templating.Name", problem));
         }
-        let data = STANDARD.decode(&self.data);
-        let data = data.map_err(|error| {
+        let data = STANDARD.decode(&self.data).map_err(|error| {
             Error::invalid(format!("invalid JSON: illegal base64 data: {error}"))
         })?;
         let spec = ContentSpec {

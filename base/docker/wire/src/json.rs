@@ -302,8 +302,8 @@ mod tests {
             "Unknown": {"x": 1}, "Mode": "", "Inner": {"Mode": "on-failure", "command": ["a", null]},
         }))
         .unwrap();
-        let labels = [("Name", ""), ("a", "b")];
-        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let labels =
+            [("Name", ""), ("a", "b")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(
             spec,
             Spec {

@@ -75,7 +75,8 @@ impl Mount {
         };
         let bind = self.bind_options.unwrap_or_default();
         let tmpfs = self.tmpfs_options.unwrap_or_default();
-        let (mut is_executable, mut tmpfs_options) = (false, vec![]);
+        let mut is_executable = false;
+        let mut tmpfs_options = vec![];
         for option in &tmpfs.options {
             match option.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["exec"] => is_executable = true,

@@ -127,8 +127,8 @@ pub struct Privilege {
 
 impl Privilege {
     pub fn is_among(&self, granted: &[Self]) -> bool {
-        let covers = |other: &Self| self.value.iter().all(|it| other.value.contains(it));
-        granted.iter().any(|it| it.name == self.name && covers(it))
+        let covers = |other: &Self| self.value.iter().all(|value| other.value.contains(value));
+        granted.iter().any(|privilege| privilege.name == self.name && covers(privilege))
     }
 }
 

@@ -112,7 +112,8 @@ impl Node {
 
     /// The next names in a directory, in a fixed order. There can be more if they exceed `bytes_max`.
     pub(crate) fn next_names(dir: &mut Dir, bytes_max: usize) -> io::Result<Vec<Vec<u8>>> {
-        let (mut names, mut bytes) = (Vec::new(), 0);
+        let mut names = Vec::new();
+        let mut bytes = 0;
         while bytes <= bytes_max
             && let Some(entry) = dir.read()
         {

@@ -138,9 +138,10 @@ impl<W: Write> Packer<W> {
             let bytes: usize = names.iter().map(|name| size_of_val(name) + name.len()).sum();
             self.names_bytes += bytes;
             for names in names.chunks(small::FILES_MAX) {
-                let mut read = match self.is_layer && depth <= small::DEPTH_MAX {
-                    true => small::read(directory, names, self.ids).into_iter(),
-                    false => Vec::new().into_iter(),
+                let mut read = if self.is_layer && depth <= small::DEPTH_MAX {
+                    small::read(directory, names, self.ids).into_iter()
+                } else {
+                    Vec::new().into_iter()
                 };
                 for name in names {
                     let path = child_path(path, name);
@@ -236,7 +237,8 @@ impl<W: Write> Packer<W> {
         let time = i128::from(stat.st_mtime) * SECOND + i128::from(stat.st_mtime_nsec);
         if self.is_exact && (time < 0 || time % SECOND != 0) {
             let sign = if time < 0 { "-" } else { "" };
-            let (secs, nanos) = (time.abs() / SECOND, time.abs() % SECOND);
+            let secs = time.abs() / SECOND;
+            let nanos = time.abs() % SECOND;
             record(b"mtime", format!("{sign}{secs}.{nanos:09}").as_bytes())
         } else {
             Vec::new()
@@ -364,9 +366,10 @@ fn data_parts(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
             Ok(_) | Err(Errno::NXIO) => break,
             Err(errno) => return Err(errno.into()),
         };
-        end = match parts.len() + 2 < crate::reader::SPARSE_PARTS_MAX {
-            true => rustix::fs::seek(file, rustix::fs::SeekFrom::Hole(start))?.min(size),
-            false => size,
+        end = if parts.len() + 2 < crate::reader::SPARSE_PARTS_MAX {
+            rustix::fs::seek(file, rustix::fs::SeekFrom::Hole(start))?.min(size)
+        } else {
+            size
         };
         parts.push((start, end - start));
     }

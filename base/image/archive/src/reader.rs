@@ -102,7 +102,9 @@ impl<R: Read> TarReader<R> {
             // Docker's CLI omits the padding of the last file, which Go accepts.
             let mut padding = self.inner.by_ref().take(self.padding);
             io::copy(&mut padding, &mut io::sink()).map_err(|e| self.read_error(e))?;
-            (self.left, self.padding, self.sparse) = (0, 0, None);
+            self.left = 0;
+            self.padding = 0;
+            self.sparse = None;
             let Some(header) = self.header()? else {
                 return if pending.is_empty() { Ok(None) } else { Err(self.truncated()) };
             };
@@ -166,8 +168,8 @@ impl<R: Read> TarReader<R> {
         }
         let mut header = tar::Header::new_old();
         let block = header.as_mut_bytes();
-        let filled = fill(&mut self.inner, block);
-        let filled = filled.map_err(|source| read_error(&self.what, source))?;
+        let filled =
+            fill(&mut self.inner, block).map_err(|source| read_error(&self.what, source))?;
         let is_first = self.entries == 0;
         self.entries += 1;
         // Docker accepts layers without an end marker, even empty ones.

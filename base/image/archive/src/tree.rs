@@ -268,8 +268,8 @@ impl Tree {
         let directories = std::mem::take(&mut self.directories);
         // In reverse order, so that parents follow their children.
         for (path, finish) in directories.iter().rev() {
-            let names = path.split(|&byte| byte == b'/');
-            let names: Vec<&[u8]> = names.filter(|name| !name.is_empty()).collect();
+            let names: Vec<&[u8]> =
+                path.split(|&byte| byte == b'/').filter(|name| !name.is_empty()).collect();
             if !self.return_to(&names) {
                 continue;
             }

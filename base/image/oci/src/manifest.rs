@@ -164,8 +164,8 @@ impl Document {
         }
         let invalid = |source| Error::Json { what: what.to_owned(), source };
         let fields: Fields = serde_json::from_slice(bytes).map_err(invalid)?;
-        let (is_index, is_manifest) =
-            (fields.manifests.is_some(), fields.config.is_some() || fields.layers.is_some());
+        let is_index = fields.manifests.is_some();
+        let is_manifest = fields.config.is_some() || fields.layers.is_some();
         if is_index && is_manifest {
             return Err(Error::Ambiguous { what: what.to_owned() });
         }
@@ -321,11 +321,13 @@ where
 fn with_known_digests<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Descriptor>, D::Error> {
     let entries: Vec<serde_json::Value> = null_as_default(d)?;
     let is_foreign = |entry: &serde_json::Value| {
-        let algorithm = entry["digest"].as_str().and_then(|it| it.split_once(':'));
+        let algorithm = entry["digest"].as_str().and_then(|text| text.split_once(':'));
         algorithm.is_some_and(|(algorithm, _)| algorithm != "sha256")
     };
-    let known = entries.into_iter().filter(|entry| !is_foreign(entry));
-    let known = known.map(|entry| Descriptor::deserialize(entry).map_err(D::Error::custom));
+    let known = entries
+        .into_iter()
+        .filter(|entry| !is_foreign(entry))
+        .map(|entry| Descriptor::deserialize(entry).map_err(D::Error::custom));
     known.collect()
 }
 

@@ -194,7 +194,8 @@ impl Client {
 
     /// The servers for a registry. This reads a few small files.
     fn sources(&self, access: &Access, purpose: Purpose) -> Result<Sources, Error> {
-        let (options, transport) = (&self.inner.options, &self.inner.session.transport);
+        let options = &self.inner.options;
+        let transport = &self.inner.session.transport;
         let hosts = HostOptions {
             dirs: &options.host_dirs,
             insecure: &options.insecure_registries,

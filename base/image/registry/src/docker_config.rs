@@ -154,8 +154,8 @@ impl DockerConfig {
     }
 
     fn helper(&self, registry: &str) -> Result<Option<Helper<'_>>, ConfigError> {
-        let helpers = self.settings.get("credHelpers").and_then(Value::as_object);
-        let mut helpers = helpers.into_iter().flatten();
+        let mut helpers =
+            self.settings.get("credHelpers").and_then(Value::as_object).into_iter().flatten();
         let own = helpers.find(|(key, _)| is_same_registry(key, registry));
         let name = own
             .map(|(_, name)| name)
@@ -176,8 +176,10 @@ impl DockerConfig {
             Some(auth) => {
                 // Some programs break the text into lines.
                 let auth: String = auth.split_whitespace().collect();
-                let decoded = BASE64_STANDARD.decode(auth).ok();
-                let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
+                let decoded = BASE64_STANDARD
+                    .decode(auth)
+                    .ok()
+                    .and_then(|bytes| String::from_utf8(bytes).ok());
                 let pair = decoded.as_deref().and_then(|text| text.split_once(':'));
                 let (username, password) =
                     pair.ok_or_else(|| self.invalid(&format!("invalid `auth` of {key}")))?;

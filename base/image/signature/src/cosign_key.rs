@@ -46,10 +46,13 @@ pub(crate) fn open(json: &[u8], password: &str) -> Result<Zeroizing<Vec<u8>>, Ke
 
 fn parse(json: &[u8]) -> Option<SecretBox> {
     let file: Value = serde_json::from_slice(json).ok()?;
-    let (kdf, cipher) = (&file["kdf"], &file["cipher"]);
+    let kdf = &file["kdf"];
+    let cipher = &file["cipher"];
     let bytes = |value: &Value| BASE64_STANDARD.decode(value.as_str()?).ok();
     let number = |name: &str| u32::try_from(kdf["params"][name].as_u64()?).ok();
-    let (n, r, p) = (number("N")?, number("r")?, number("p")?);
+    let n = number("N")?;
+    let r = number("r")?;
+    let p = number("p")?;
     let cost = (u64::from(n) * u64::from(r)).checked_mul(p.into())?;
     let is_known = kdf["name"] == "scrypt" && cipher["name"] == "nacl/secretbox";
     if !is_known || !n.is_power_of_two() || cost > COST_MAX {

@@ -90,7 +90,6 @@ pub(crate) fn approved(message: &str) -> Option<Digest> {
     }
     let message: Value = serde_json::from_str(message).ok()?;
     let critical = &message["critical"];
-    let digest = critical["image"]["docker-manifest-digest"].as_str()?;
-    let digest = digest.parse().ok();
+    let digest = critical["image"]["docker-manifest-digest"].as_str()?.parse().ok();
     digest.filter(|_| critical["type"] == SIMPLE_SIGNING_TYPE)
 }

@@ -16,7 +16,8 @@ fn open(text: &str, password: &str) -> Result<PrivateKey, KeyError> {
 }
 
 fn check(digest: Digest, signature: &Signature, key: &PublicKey) -> Result<Digest, Unverified> {
-    let (signatures, keys) = ([signature.clone()], [key.clone()]);
+    let signatures = [signature.clone()];
+    let keys = [key.clone()];
     verify(&[digest], &signatures, &keys).map(|verified| verified.digest)
 }
 
@@ -58,7 +59,8 @@ fn bundles_are_written_as_by_cosign() {
 
 #[test]
 fn other_statements_of_a_trusted_key_approve_nothing() {
-    let (key, digest) = (open(OPENSSL_PRIVATE, "secret").unwrap(), Digest::of(b"image"));
+    let key = open(OPENSSL_PRIVATE, "secret").unwrap();
+    let digest = Digest::of(b"image");
     let statement = |predicate: &str| {
         let subject = serde_json::json!([{"digest": {"sha256": digest.hex()}}]);
         let statement = serde_json::json!({"subject": subject, "predicateType": predicate});

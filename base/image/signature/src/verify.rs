@@ -32,7 +32,7 @@ pub fn verify(
     keys: &[PublicKey],
 ) -> Result<Verified, Unverified> {
     let mut reason = Unverified::Unsigned;
-    for signature in signatures.iter().filter(|it| it.message.len() <= BYTES_MAX) {
+    for signature in signatures.iter().filter(|signature| signature.message.len() <= BYTES_MAX) {
         let approved = message::approved(&signature.message);
         let Some(digest) = approved.filter(|digest| digests.contains(digest)) else {
             continue;

@@ -257,7 +257,8 @@ impl NodeFiles {
             key.set_kek_version(0);
             lock = None;
         }
-        let (roots, chain) = (identity.roots().pem(), identity.chain_pem().as_bytes());
+        let roots = identity.roots().pem();
+        let chain = identity.chain_pem().as_bytes();
         let mut steps = Vec::new();
         // The new root CA certificates are written first, so that they exist whenever a new node
         // certificate does.

@@ -30,8 +30,8 @@ impl Issuer {
     /// The root CA that issued `chain`: the first issuer in the chain whose name and key match one
     /// of the root CAs. Skips the intermediate certificates of an external CA.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>], roots: &RootBundle) -> Option<Self> {
-        let trusted: Vec<_> = roots.certs().iter().filter_map(|it| parse(it).ok()).collect();
-        let between: Vec<_> = chain.get(1..)?.iter().filter_map(|it| parse(it).ok()).collect();
+        let trusted: Vec<_> = roots.certs().iter().filter_map(|cert| parse(cert).ok()).collect();
+        let between: Vec<_> = chain.get(1..)?.iter().filter_map(|cert| parse(cert).ok()).collect();
         let mut below = parse(chain.first()?).ok()?;
         for _ in 0..=between.len() {
             let mut all = trusted.iter().chain(&between);

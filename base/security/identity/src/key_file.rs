@@ -129,7 +129,8 @@ impl KeyFile {
     /// Replaces the private key and keeps the headers.
     pub fn set_key_pem(&mut self, text: &str) -> Result<(), KeyFileError> {
         let other = Self::parse(text)?;
-        (self.tag, self.der) = (other.tag.clone(), other.der.clone());
+        self.tag = other.tag.clone();
+        self.der = other.der.clone();
         Ok(())
     }
 

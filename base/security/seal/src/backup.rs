@@ -208,7 +208,7 @@ mod tests {
         for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES] {
             let content: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
             let file = encrypted(&content);
-            assert!(size < 20 || !file.windows(20).any(|it| it == &content[..20]));
+            assert!(size < 20 || !file.windows(20).any(|window| window == &content[..20]));
             let (header, decrypted) = decrypt(&*file, b"secret").unwrap();
             assert_eq!(*decrypted, content, "{size}");
             assert_eq!(header.cluster_id, "cluster");
@@ -284,7 +284,8 @@ mod tests {
             let file = with_images(&images);
             let opened = open(&*file, b"secret").unwrap();
             assert_eq!(*opened.content, b"content");
-            let (mut decryptor, mut read) = (opened.images.unwrap(), Vec::new());
+            let mut decryptor = opened.images.unwrap();
+            let mut read = Vec::new();
             while let Some(chunk) = decryptor.next_chunk().unwrap() {
                 read.extend(chunk);
             }

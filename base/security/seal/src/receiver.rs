@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn envelope_opens_only_with_its_key_and_context() {
-        let (key, other) = (OpenKey::generate().unwrap(), OpenKey::generate().unwrap());
+        let key = OpenKey::generate().unwrap();
+        let other = OpenKey::generate().unwrap();
         let sealed = key.seal_key().seal(b"db", plain("hunter2")).unwrap();
         assert!(!sealed.windows(7).any(|window| window == b"hunter2"));
         assert_eq!(key.open(b"db", &sealed).unwrap().as_slice(), b"hunter2");

@@ -198,17 +198,19 @@ impl ExternalCa<'_> {
         let request = Request::builder()
             .method(Method::POST)
             .uri(path)
-            .header(header::HOST, uri.authority().map_or("", |it| it.as_str()))
+            .header(header::HOST, uri.authority().map_or("", |authority| authority.as_str()))
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::CONNECTION, "close")
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| failed(error.to_string()))?;
         let response = async {
-            let response = sender.send_request(request).await;
-            let response = response.map_err(|error| failed(error.to_string()))?;
+            let response =
+                sender.send_request(request).await.map_err(|error| failed(error.to_string()))?;
             let status = response.status();
-            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
-            let body = body.await.map_err(|error| failed(error.to_string()))?;
+            let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+                .collect()
+                .await
+                .map_err(|error| failed(error.to_string()))?;
             Ok((status, body.to_bytes()))
         };
         // The connection transfers the request's data, and is closed together with it.
@@ -234,7 +236,7 @@ fn certificate(body: &[u8]) -> Result<String, String> {
         Some(result) if response.success => Ok(result.certificate),
         Some(_) | None => {
             let errors = response.errors.into_iter().flatten();
-            let messages: Vec<_> = errors.map(|it| it.message).collect();
+            let messages: Vec<_> = errors.map(|error| error.message).collect();
             Err(format!(": {}", messages.join(", ")))
         }
     }

@@ -62,7 +62,8 @@ impl UnixPeer {
     /// Reads the credentials from the kernel.
     fn of(stream: &UnixStream, access: Access) -> io::Result<Self> {
         let credentials = stream.peer_cred()?;
-        let (uid, gid) = (credentials.uid(), credentials.gid());
+        let uid = credentials.uid();
+        let gid = credentials.gid();
         let pid = credentials.pid().and_then(|pid| u32::try_from(pid).ok()).unwrap_or(0);
         let mut gids = groups::of_peer(stream)?;
         gids.push(gid);

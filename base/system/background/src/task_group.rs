@@ -50,7 +50,8 @@ impl TaskGroup {
     /// The task is boxed because the compiler would generate two hundred functions of the runtime for
     /// each task.
     fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, Result<(), String>>) {
-        let (kill, failure) = (self.kill.clone(), self.failure.clone());
+        let kill = self.kill.clone();
+        let failure = self.failure.clone();
         // The owner restarts the component, so no state that a panic left inconsistent is used.
         let task = AssertUnwindSafe(task).catch_unwind();
         self.tasks.spawn(async move {

@@ -54,8 +54,7 @@ impl Follower {
         let missed = recent.dropped.saturating_sub(self.position);
         let start = self.position.max(recent.dropped) - recent.dropped;
         let start = usize::try_from(start).unwrap_or(usize::MAX);
-        let events = recent.events.iter().skip(start).take(BATCH_MAX);
-        let events: Vec<_> = events.cloned().collect();
+        let events: Vec<_> = recent.events.iter().skip(start).take(BATCH_MAX).cloned().collect();
         drop(recent);
         if events.is_empty() {
             return None;
@@ -165,7 +164,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_readers_learn_how_much_they_missed() {
         let journal = Journal::default();
-        let (mut slow, mut quick) = (journal.follow(), journal.follow());
+        let mut slow = journal.follow();
+        let mut quick = journal.follow();
         report(&journal, 0..10);
         assert_eq!(quick.next().await.events.len(), 10);
         report(&journal, 10..20_010);

@@ -118,7 +118,8 @@ impl Channel {
             return Ok(None);
         };
         let [a, b, c, d, count] = *header;
-        let (length, count) = (u32::from_be_bytes([a, b, c, d]) as usize, usize::from(count));
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        let count = usize::from(count);
         if length > MESSAGE_BYTES_MAX || count > DESCRIPTORS_MAX {
             let what = format!("a frame of {length} bytes with {count} descriptors");
             return Err(io::Error::new(ErrorKind::InvalidData, what));
@@ -146,7 +147,8 @@ impl Channel {
         }
         let mut buffer = [0; READ_BYTES];
         while self.received.len() < PENDING_BYTES_MAX {
-            let (stream, descriptors) = (&self.stream, &mut self.descriptors);
+            let stream = &self.stream;
+            let descriptors = &mut self.descriptors;
             let read = stream
                 .try_io(Interest::READABLE, || crate::receive(stream, &mut buffer, descriptors));
             match read {

@@ -79,9 +79,8 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 /// Locks a file, which is created if missing, until it is closed. `None` if another process or
 /// another handle has locked it.
 pub fn lock(path: &Path) -> io::Result<Option<File>> {
-    let mut options = OpenOptions::new();
-    let options = options.create(true).truncate(false).write(true);
-    let file = options.mode(FILE_MODE).open(path)?;
+    let file =
+        OpenOptions::new().create(true).truncate(false).write(true).mode(FILE_MODE).open(path)?;
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Ok(None),
@@ -143,9 +142,7 @@ fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
     let temporary = path.with_file_name(temporary);
     // An earlier process with the same ID may have left the file.
     remove(&temporary)?;
-    let mut options = OpenOptions::new();
-    let options = options.create_new(true).write(true).mode(FILE_MODE);
-    let file = options.open(&temporary)?;
+    let file = OpenOptions::new().create_new(true).write(true).mode(FILE_MODE).open(&temporary)?;
     Ok((temporary, file))
 }
 

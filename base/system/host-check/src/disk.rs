@@ -19,7 +19,8 @@ pub fn shortage(dir: &Path) -> Option<String> {
 }
 
 fn shortage_of(stat: &StatVfs) -> Option<String> {
-    let (free, all) = (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize);
+    let free = stat.f_bavail * stat.f_frsize;
+    let all = stat.f_blocks * stat.f_frsize;
     if free < (all / FREE_SHARE).min(FREE_BYTES_MAX) {
         return Some(format!("{} MiB of {} MiB left", free >> 20, all >> 20));
     }
@@ -55,7 +56,8 @@ mod tests {
             stat.f_frsize = BLOCK;
             stat.f_blocks = (all_mib << 20) / BLOCK;
             stat.f_bavail = (free_mib << 20) / BLOCK;
-            (stat.f_files, stat.f_ffree) = (files, free_files);
+            stat.f_files = files;
+            stat.f_ffree = free_files;
             stat
         };
         for (stat, expected) in [

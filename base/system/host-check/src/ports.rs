@@ -41,8 +41,8 @@ mod tests {
     fn ports_in_use_are_detected() {
         let tcp = TcpListener::bind("0.0.0.0:0").unwrap();
         let udp = UdpSocket::bind("0.0.0.0:0").unwrap();
-        let (tcp_port, udp_port) =
-            (tcp.local_addr().unwrap().port(), udp.local_addr().unwrap().port());
+        let tcp_port = tcp.local_addr().unwrap().port();
+        let udp_port = udp.local_addr().unwrap().port();
         assert!(is_in_use(tcp_port, "tcp"));
         assert!(is_in_use(udp_port, "udp"));
         drop((tcp, udp));

@@ -61,8 +61,8 @@ pub(crate) fn tracer() -> Option<&'static Tracer> {
 /// # Errors
 /// A variable is invalid. Traces stay off.
 pub fn start(service: &'static str) -> Result<(), Error> {
-    let is_off = set("OTEL_SDK_DISABLED").is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        || set("OTEL_TRACES_EXPORTER").is_some_and(|it| it == "none");
+    let is_off = set("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        || set("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
     let Some(endpoint) = first_set(ENDPOINTS).filter(|_| !is_off) else {
         return Ok(());
     };
@@ -82,8 +82,8 @@ type Variable = (&'static str, String);
 /// Checks that a collector at this address accepts spans over gRPC.
 pub(crate) fn check(endpoint: Variable, protocol: Option<Variable>) -> Result<(), Error> {
     let (name, value) = endpoint;
-    let address = value.strip_prefix("http://").map(|it| it.split('/').next());
-    let is_for_http = address.flatten().is_some_and(|it| it.ends_with(":4318"));
+    let address = value.strip_prefix("http://").map(|rest| rest.split('/').next());
+    let is_for_http = address.flatten().is_some_and(|address| address.ends_with(":4318"));
     match protocol {
         Some((name, value)) if value != "grpc" => Err(Error::Protocol { name, value }),
         None if is_for_http => Err(Error::Endpoint { name, value }),
@@ -120,7 +120,7 @@ fn first_set(names: [&'static str; 2]) -> Option<Variable> {
 fn resource(service: &'static str) -> Resource {
     let detected = Resource::builder().build();
     let has_name = set("OTEL_SERVICE_NAME").is_some()
-        || set("OTEL_RESOURCE_ATTRIBUTES").is_some_and(|it| it.contains("service.name="));
+        || set("OTEL_RESOURCE_ATTRIBUTES").is_some_and(|value| value.contains("service.name="));
     let mut defaults = vec![];
     if !has_name {
         defaults.push(KeyValue::new("service.name", service));

@@ -28,7 +28,7 @@ fn settings_for_other_protocols_are_reported() {
         ("https://c:4317", None, Some("ENDPOINT is \"https://c:4317\"")),
         ("http://c:4318", Some("http/protobuf"), Some("PROTOCOL is \"http/protobuf\"")),
     ] {
-        let protocol = protocol.map(|it| ("PROTOCOL", String::from(it)));
+        let protocol = protocol.map(|protocol| ("PROTOCOL", String::from(protocol)));
         let result = export::check(("ENDPOINT", endpoint.to_owned()), protocol);
         let error = result.err().map(|error| error.to_string()).unwrap_or_default();
         assert_eq!(error.is_empty(), problem.is_none(), "{endpoint}: {error}");
@@ -62,9 +62,10 @@ async fn traces_continue_in_other_processes() {
     for (name, parent) in
         [("response", "command"), ("part", "response"), ("consequence", "response")]
     {
-        let (span, parent) = (find(name), find(parent));
+        let span = find(name);
+        let parent = find(parent);
         assert_eq!(span.parent_span_id, parent.span_context.span_id(), "{name}");
-        let traces = [span, parent].map(|it| it.span_context.trace_id());
+        let traces = [span, parent].map(|span| span.span_context.trace_id());
         assert_eq!(traces[0], traces[1], "{name}");
         assert_eq!(span.status != Status::Unset, name == "part", "{name}");
     }

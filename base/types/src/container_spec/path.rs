@@ -38,9 +38,10 @@ pub enum PathError {
 
 /// Checks the path on the node that a bind mount makes available.
 pub fn check_bind_source(path: &str) -> Result<(), PathError> {
-    match path.is_empty() {
-        true => Err(PathError::NoSource),
-        false => check_absolute(path, PathError::Relative),
+    if path.is_empty() {
+        Err(PathError::NoSource)
+    } else {
+        check_absolute(path, PathError::Relative)
     }
 }
 
@@ -48,10 +49,7 @@ fn check_absolute(path: &str, relative: fn(String) -> PathError) -> Result<(), P
     if !path.starts_with('/') {
         return Err(relative(path.to_owned()));
     }
-    match path.contains('\0') {
-        true => Err(PathError::Nul),
-        false => Ok(()),
-    }
+    if path.contains('\0') { Err(PathError::Nul) } else { Ok(()) }
 }
 
 impl FromStr for MountTarget {
@@ -145,7 +143,7 @@ mod tests {
             ("/processes", "/processes", true),
         ] {
             let parsed = path.parse::<MountTarget>();
-            let shown = parsed.map_or_else(|error| error.to_string(), |it| it.to_string());
+            let shown = parsed.map_or_else(|error| error.to_string(), |path| path.to_string());
             assert_eq!(shown, target);
             assert_eq!(path.parse::<WorkingDirectory>().is_ok(), directory);
             assert_eq!(check_bind_source(path).is_ok(), directory);

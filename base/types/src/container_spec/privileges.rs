@@ -72,12 +72,13 @@ impl AppArmorOptions {
         if self.mode == AppArmorMode::Disabled && !name.is_empty() {
             return Err(format!("the profile {name:?} needs the mode default"));
         }
-        match name.len() <= PROFILE_BYTES_MAX && name.bytes().all(|it| it.is_ascii_graphic()) {
-            true => Ok(()),
-            false => Err(format!(
+        if name.len() <= PROFILE_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic()) {
+            Ok(())
+        } else {
+            Err(format!(
                 "{name:?} is not the name of an AppArmor profile: use up to {PROFILE_BYTES_MAX} ASCII \
                  characters without spaces"
-            )),
+            ))
         }
     }
 }

@@ -63,7 +63,8 @@ impl Ulimit {
             -1 => Ok(u64::MAX),
             value => u64::try_from(value).map_err(|_| UlimitError::Negative(shown())),
         };
-        let (soft, hard) = (limit(self.soft)?, limit(self.hard)?);
+        let soft = limit(self.soft)?;
+        let hard = limit(self.hard)?;
         if soft > hard {
             return Err(UlimitError::Order(shown()));
         }

@@ -104,8 +104,11 @@ mod tests {
     #[test]
     fn manual_shows_the_table() {
         let manual = include_str!("../../../../docs/design/updates.md");
-        let rows = manual.lines().skip_while(|line| !line.contains("| idle |"));
-        let rows = rows.skip(2).take_while(|line| line.starts_with('|'));
+        let rows = manual
+            .lines()
+            .skip_while(|line| !line.contains("| idle |"))
+            .skip(2)
+            .take_while(|line| line.starts_with('|'));
         let cells = |row: &str| -> Vec<String> {
             let cells = row.split_terminator('|').skip(2);
             cells.map(|cell| cell.replace(' ', "")).collect()

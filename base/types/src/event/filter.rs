@@ -174,7 +174,7 @@ mod tests {
             (&["plugin=x"], [false, false]),
         ] {
             let filter = filter(texts).unwrap();
-            assert_eq!([&start, &update].map(|it| filter.matches(it)), expected, "{texts:?}");
+            assert_eq!([&start, &update].map(|event| filter.matches(event)), expected, "{texts:?}");
         }
         assert!(filter(&[&format!("node={node}")]).unwrap().matches(&start));
     }
@@ -187,8 +187,7 @@ mod tests {
             ("type=stack", "valid values are audit, builder"),
             ("scope=global", "valid values are local, swarm"),
         ] {
-            let error = filter(&[text]).err().map(|error| error.to_string());
-            let error = error.unwrap_or_default();
+            let error = filter(&[text]).err().map(|error| error.to_string()).unwrap_or_default();
             assert!(error.contains(expected), "{text}: {error}");
             assert_eq!(error.is_empty(), expected.is_empty(), "{text}: {error}");
         }

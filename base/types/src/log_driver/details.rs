@@ -20,8 +20,12 @@ impl DetailSelector {
         names: &str,
         pattern: &str,
     ) -> Result<Self, LogDriverError> {
-        let names = options.get(names).map_or("", String::as_str).split(',');
-        let names = names.map(str::trim).filter(|name| !name.is_empty());
+        let names = options
+            .get(names)
+            .map_or("", String::as_str)
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty());
         let text = options.get(pattern).filter(|text| !text.is_empty());
         let compile = |text: &String| {
             let invalid = |reason| format!("{text:?} is not a valid regular expression: {reason}");

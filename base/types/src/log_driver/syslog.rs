@@ -96,8 +96,8 @@ pub(super) fn receiver(options: &BTreeMap<String, String>) -> Result<LogReceiver
     let facility = match text(facility) {
         None => 3,
         Some(name) => {
-            let number = FACILITIES.iter().position(|known| *known == name);
-            let number = number.or_else(|| name.parse().ok());
+            let number =
+                FACILITIES.iter().position(|known| *known == name).or_else(|| name.parse().ok());
             let number = number.filter(|number| *number < FACILITIES.len());
             let problem = || {
                 let names = FACILITIES.join(", ");

@@ -6,8 +6,9 @@ use super::*;
 fn driver(line: &str) -> LogDriver {
     let mut words = line.split(' ');
     let name = words.next().unwrap().to_owned();
-    let options = words.map(|word| word.split_once('=').unwrap());
-    let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let options = words
+        .map(|word| word.split_once('=').unwrap())
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
     LogDriver { name, options: options.collect() }
 }
 

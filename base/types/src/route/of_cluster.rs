@@ -8,13 +8,14 @@ use crate::{Cluster, Node, NodeRole};
 impl Cluster {
     #[must_use]
     pub fn proxy_settings(&self) -> ProxySettings {
-        self.spec.routes.as_ref().map(|it| it.proxy.clone()).unwrap_or_default()
+        self.spec.routes.as_ref().map(|settings| settings.proxy.clone()).unwrap_or_default()
     }
 
     /// Whether a node runs a proxy while routes exist.
     #[must_use]
     pub fn has_proxy(&self, node: &Node) -> bool {
-        let constraints = self.spec.routes.as_ref().map_or(&[][..], |it| &it.constraints);
+        let constraints =
+            self.spec.routes.as_ref().map_or(&[][..], |settings| &settings.constraints);
         self.feature_level >= ROUTE_LEVEL
             && supports(node, ROUTE_LEVEL)
             && (!constraints.is_empty() || node.role == NodeRole::Manager)
@@ -24,6 +25,6 @@ impl Cluster {
     /// Its settings, if they name an ACME authority.
     #[must_use]
     pub fn acme(&self) -> Option<&RouteSettings> {
-        self.spec.routes.as_ref().filter(|it| !it.acme_directory.is_empty())
+        self.spec.routes.as_ref().filter(|settings| !settings.acme_directory.is_empty())
     }
 }

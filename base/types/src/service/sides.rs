@@ -86,8 +86,10 @@ impl Service {
             return vec![];
         }
         // A route can be newer than the task, or than the version of swarmd that has created it.
-        let fallback = self.fallback().map(ServiceSpec::routes);
-        let fallback = fallback.filter(|routes| !has_other_target(routes, &task.routes));
+        let fallback = self
+            .fallback()
+            .map(ServiceSpec::routes)
+            .filter(|routes| !has_other_target(routes, &task.routes));
         let own = || task.routes.iter().chain(fallback.iter().flatten());
         let routes = self.spec.routes();
         let known = |route: &Route| own().find(|own| own.has_name_of(route));

@@ -36,8 +36,8 @@ impl FromStr for Match {
         let (name, value) = rest.split_once('=').ok_or(FORM)?;
         let is_valid = matches!(kind, "cookie" | "header")
             && !name.is_empty()
-            && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
-            && value.bytes().all(|it| it.is_ascii_graphic() && it != b';');
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+            && value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';');
         let parsed =
             Self { is_cookie: kind == "cookie", name: name.to_owned(), value: value.to_owned() };
         is_valid.then_some(parsed).ok_or_else(|| FORM.to_owned())
@@ -53,7 +53,7 @@ impl fmt::Display for Match {
 
 /// Parses the percentage points by which the candidates' error rate may exceed that of stable tasks.
 pub fn error_rate(text: &str) -> Result<f64, String> {
-    let number = text.trim().strip_suffix('%').and_then(|it| it.trim_end().parse().ok());
+    let number = text.trim().strip_suffix('%').and_then(|rest| rest.trim_end().parse().ok());
     let rate = number.filter(|rate| (0.0..100.0).contains(rate));
     rate.ok_or_else(|| "it must be a percentage below 100%, such as 2% or 0.5%".to_owned())
 }

@@ -9,8 +9,8 @@ fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
     for (name, contexts) in needs {
         text += &format!("  {name}: {{build: {{additional_contexts: [{contexts}]}}}}\n");
     }
-    let project = Machine::new(&text).load(Dialect::Stack);
-    let project = project.unwrap_or_else(|errors| panic!("{errors}"));
+    let project =
+        Machine::new(&text).load(Dialect::Stack).unwrap_or_else(|errors| panic!("{errors}"));
     let first = project.services.iter().find(|service| service.name == "a");
     let bases = project.build_bases(first.unwrap())?;
     Ok(bases.iter().map(|base| base.name.as_str()).collect())

@@ -160,7 +160,7 @@ fn all_errors_are_reported_at_once() {
         depends_on: [c]\n    image: x\n    stop_grace_period: 10\n    shm_size: ${SIZE:?}\n";
     let errors = Machine::new(text).load(Dialect::Compose).unwrap_err();
     let places: Vec<(u32, &str)> =
-        errors.0.iter().map(|it| (it.position.line(), it.path.as_str())).collect();
+        errors.0.iter().map(|problem| (problem.position.line(), problem.path.as_str())).collect();
     let expected = [
         (3, "services.a.image"),
         (4, "services.a.ports.0"),

@@ -18,7 +18,7 @@ fn files_beyond_the_limits_are_refused() {
         let services = (0..5000).map(|number| format!("  s{number}: {{extends: base}}\n"));
         format!("services:\n  base: {{{base}}}\n{}", services.collect::<String>())
     };
-    let environment = (0..500).map(|it| format!("V{it}: 1, ")).collect::<String>();
+    let environment = (0..500).map(|number| format!("V{number}: 1, ")).collect::<String>();
     for (name, text, expected) in [
         ("aliases", aliases, "more than 100000 values"),
         ("depth by aliases", chain, "nested deeper than 64 levels"),

@@ -110,8 +110,8 @@ fn later_files_replace_health_checks_devices_and_subnets() {
     let spec = project.container(&project.services[0], 1).spec;
     let container = &spec.task.container;
     assert_eq!(container.healthcheck.as_ref().unwrap().test, ["NONE"]);
-    let devices = container.devices.iter();
-    let devices: Vec<&str> = devices.map(|device| device.path_on_host.as_str()).collect();
+    let devices: Vec<&str> =
+        container.devices.iter().map(|device| device.path_on_host.as_str()).collect();
     assert_eq!(devices, ["/dev/full", "/dev/zero"]);
     let (network, _) = project.local_networks().remove(0);
     let subnets = network.pools.iter().map(|pool| pool.subnet.to_string());

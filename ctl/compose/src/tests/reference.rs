@@ -206,14 +206,17 @@ fn line(row: &Row, key: &str, shows_value: bool) -> String {
     if shows_value {
         key += &format!(": {}", row.value.as_str().expect("repeated keys have texts"));
     }
-    let reasons = row.outcomes.iter().filter_map(|outcome| match outcome {
-        Outcome::Supported => None,
-        Outcome::NoEffect => row.note,
-        Outcome::Warning(reason)
-        | Outcome::SupportedWithWarning(reason)
-        | Outcome::Refused(reason) => Some(reason),
-    });
-    let mut reasons: Vec<&str> = reasons.collect();
+    let mut reasons: Vec<&str> = row
+        .outcomes
+        .iter()
+        .filter_map(|outcome| match outcome {
+            Outcome::Supported => None,
+            Outcome::NoEffect => row.note,
+            Outcome::Warning(reason)
+            | Outcome::SupportedWithWarning(reason)
+            | Outcome::Refused(reason) => Some(reason),
+        })
+        .collect();
     reasons.dedup();
     let reasons = reasons.join("; ").replace('"', "`");
     let [local, stack] = row.outcomes.each_ref().map(Outcome::name);

@@ -73,7 +73,8 @@ fn samples_produce_the_objects_of_docker() {
         let expected: Vec<ServiceSpec> = list("services").map(service).collect();
         assert_eq!(found.services.len(), expected.len(), "{name}");
         for (found, expected) in found.services.iter().zip(&expected) {
-            let [found, expected] = [found, expected].map(|it| serde_json::to_value(it).unwrap());
+            let [found, expected] =
+                [found, expected].map(|stack| serde_json::to_value(stack).unwrap());
             // In both directions, with the path of a difference.
             check_contains(&found, &expected, name);
             check_contains(&expected, &found, name);
@@ -85,8 +86,7 @@ fn samples_produce_the_objects_of_docker() {
 fn network(json: &Value) -> NetworkSpec {
     let mut options: types::Labels =
         serde_json::from_value(json["Options"].clone()).unwrap_or_default();
-    let pools = json["IPAM"]["Config"].as_array().into_iter().flatten();
-    let pools = pools.map(|pool| AddressPool {
+    let pools = json["IPAM"]["Config"].as_array().into_iter().flatten().map(|pool| AddressPool {
         subnet: pool["Subnet"].as_str().unwrap().parse().unwrap(),
         range: None,
         gateway: None,
@@ -198,7 +198,9 @@ fn dependencies_have_the_names_of_services() {
     let stack = project.stack();
     let dependencies = stack.services.iter().map(|service| {
         let dependencies = service.depends_on.iter();
-        dependencies.map(|it| (it.service.as_str(), it.condition)).collect::<Vec<_>>()
+        dependencies
+            .map(|dependency| (dependency.service.as_str(), dependency.condition))
+            .collect::<Vec<_>>()
     });
     let expected = [
         vec![],
@@ -226,8 +228,8 @@ fn printed_files_describe_the_same_stack() {
         let project = load(&input, &Samples).unwrap();
         let text = project.to_yaml();
         let printed = Printed(text.clone().into_bytes());
-        let again = load(&Input { files: vec!["printed.yml".to_owned()], ..input }, &printed);
-        let again = again.unwrap_or_else(|errors| panic!("{name}: {errors}\n{text}"));
+        let again = load(&Input { files: vec!["printed.yml".to_owned()], ..input }, &printed)
+            .unwrap_or_else(|errors| panic!("{name}: {errors}\n{text}"));
         assert_eq!(again.stack(), project.stack(), "{name}:\n{text}");
     }
 }
@@ -237,9 +239,10 @@ struct Printed(Vec<u8>);
 
 impl Source for Printed {
     fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        match path.ends_with("printed.yml") {
-            true => Ok(self.0.clone()),
-            false => Samples.read(path, bytes_max),
+        if path.ends_with("printed.yml") {
+            Ok(self.0.clone())
+        } else {
+            Samples.read(path, bytes_max)
         }
     }
 

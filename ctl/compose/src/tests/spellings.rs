@@ -32,8 +32,10 @@ fn files_as_people_save_them_have_the_same_result() {
         ("empty document", format!("---\n{CLEAN}---\n").into()),
     ];
     for (name, text) in variants {
-        let project = Machine::default().file("compose.yaml", text).load(Dialect::Stack);
-        let project = project.unwrap_or_else(|errors| panic!("{name}: {errors}"));
+        let project = Machine::default()
+            .file("compose.yaml", text)
+            .load(Dialect::Stack)
+            .unwrap_or_else(|errors| panic!("{name}: {errors}"));
         assert_eq!(project.stack().services[0], expected, "{name}");
     }
     for (from, to, cause) in [

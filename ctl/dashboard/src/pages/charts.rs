@@ -10,11 +10,11 @@ use crate::view::View;
 pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
     html! {
         .charts {
-            (chart(view, "Processor", |it| it.cpus, 0.05, |it| format!("{it:.2} CPUs")))
-            (chart(view, "Memory", |it| it.bytes, 1e6, |it| human::memory(it as u64)))
+            (chart(view, "Processor", |usage| usage.cpus, 0.05, |cpus| format!("{cpus:.2} CPUs")))
+            (chart(view, "Memory", |usage| usage.bytes, 1e6, |bytes| human::memory(bytes as u64)))
             @if has_requests {
-                (chart(view, "Requests", |it| it.requests, 1.0, |it| format!("{it:.1}/s")))
-                (chart(view, "Errors (5xx)", |it| it.errors, 1.0, |it| format!("{it:.1}/s")))
+                (chart(view, "Requests", |usage| usage.requests, 1.0, |rate| format!("{rate:.1}/s")))
+                (chart(view, "Errors (5xx)", |usage| usage.errors, 1.0, |rate| format!("{rate:.1}/s")))
             }
         }
     }
@@ -29,20 +29,23 @@ fn chart(
     text: fn(f64) -> String,
 ) -> Markup {
     let meter = &view.feeds.meter;
-    let peak = meter.course.iter().map(|it| value(&it.1)).fold(0.0, f64::max);
-    let [start, end] =
-        [meter.course.first(), meter.course.last()].map(|it| it.map(|it| it.0).unwrap_or_default());
-    let points = meter.course.iter().map(|(at, load)| {
-        format!(
-            "{:.1},{:.1} ",
-            300.0 * at.since(start).div_duration_f64(end.since(start)),
-            59.0 - 52.0 * value(load) / peak.max(top_min)
-        )
-    });
-    let points: String = points.collect();
+    let peak = meter.course.iter().map(|sample| value(&sample.1)).fold(0.0, f64::max);
+    let [start, end] = [meter.course.first(), meter.course.last()]
+        .map(|sample| sample.map(|sample| sample.0).unwrap_or_default());
+    let points: String = meter
+        .course
+        .iter()
+        .map(|(at, load)| {
+            format!(
+                "{:.1},{:.1} ",
+                300.0 * at.since(start).div_duration_f64(end.since(start)),
+                59.0 - 52.0 * value(load) / peak.max(top_min)
+            )
+        })
+        .collect();
     html! {
         figure.card {
-            figcaption { span.note { (title) } b { (meter.latest.map_or("–".to_owned(), |it| text(value(&it)))) } }
+            figcaption { span.note { (title) } b { (meter.latest.map_or("–".to_owned(), |usage| text(value(&usage)))) } }
             svg viewBox="0 0 300 60" preserveAspectRatio="none" aria-hidden="true" {
                 @if start < end { polygon points={ (points) "300,60 0,60" } {} polyline points=(points) {} }
             }

@@ -25,27 +25,28 @@ pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
     })
 }
 
-pub(super) fn service(view: &View<'_>, it: &ServiceView, tab: Tab) -> Markup {
-    let (service, spec) = (&it.service, &it.service.spec);
-    let button = |verb, number| button(view.swarm, verb, it.name(), number);
-    let ended = service.update_status.as_ref().filter(|_| states::update(it).is_none());
+pub(super) fn service(view: &View<'_>, shown: &ServiceView, tab: Tab) -> Markup {
+    let service = &shown.service;
+    let spec = &shown.service.spec;
+    let button = |verb, number| button(view.swarm, verb, shown.name(), number);
+    let ended = service.update_status.as_ref().filter(|_| states::update(shown).is_none());
     let details = facts(&[
         ("Image", image(&spec.task.container.image.to_string())),
         ("Mode", html! { (spec.mode.as_str()) }),
-        ("Stack", it.stack().map(|it| link("stacks", it)).unwrap_or_default()),
-        ("Reached at", html! { (lists::endpoints(it)) }),
+        ("Stack", shown.stack().map(|stack| link("stacks", stack)).unwrap_or_default()),
+        ("Reached at", html! { (lists::endpoints(shown)) }),
         (
             "Constraints",
-            html! { @for it in &spec.task.placement.constraints { code { (it) } " " } },
+            html! { @for constraint in &spec.task.placement.constraints { code { (constraint) } " " } },
         ),
-        ("Schedule", html! { @if let Some(job) = &it.job { (job.schedule) } }),
-        ("Autoscaling", html! { @if let Some(it) = &service.scaling { (it.reason) } }),
-        ("Last update", html! { @if let Some(it) = ended { (it.message) } }),
+        ("Schedule", html! { @if let Some(job) = &shown.job { (job.schedule) } }),
+        ("Autoscaling", html! { @if let Some(scaling) = &service.scaling { (scaling.reason) } }),
+        ("Last update", html! { @if let Some(ended) = ended { (ended.message) } }),
     ]);
     html! {
         header {
-            h1 { (it.name()) (states::service(it)) }
-            @if it.job.is_some() {
+            h1 { (shown.name()) (states::service(shown)) }
+            @if shown.job.is_some() {
                 (button(Verb::RunJob, None))
             } @else {
                 @if spec.mode.replicas().is_some() { (button(Verb::Scale, spec.mode.replicas())) }
@@ -54,7 +55,7 @@ pub(super) fn service(view: &View<'_>, it: &ServiceView, tab: Tab) -> Markup {
             @if service.previous_spec.is_some() { (button(Verb::RollBack, None)) }
         }
         (details)
-        (tabs(view, ("services", it.name(), Verb::RollBack), tab, &Markup::default()))
+        (tabs(view, ("services", shown.name(), Verb::RollBack), tab, &Markup::default()))
         (section("Labels", (tab == Tab::Tasks && !spec.labels.is_empty()).then(|| labels(&spec.labels))))
     }
 }
@@ -65,14 +66,15 @@ fn tabs(
     tab: Tab,
     above_tasks: &Markup,
 ) -> Markup {
-    let (services, nodes) = (view.services(), view.measured_nodes().len());
+    let services = view.services();
+    let nodes = view.measured_nodes().len();
     let tabs = [
         (Tab::Tasks, "", "Tasks"),
         (Tab::Logs, "/logs", "Logs"),
         (Tab::History, "/history", "History"),
     ];
     html! {
-        (findings(view, |name| services.iter().any(|it| it.name() == name)))
+        (findings(view, |name| services.iter().any(|service| service.name() == name)))
         div { @for service in &services { (progress(view, service).unwrap_or_default()) } }
         nav.tabs aria-label="Views" {
             @for (own, path, title) in tabs {
@@ -83,7 +85,7 @@ fn tabs(
             Tab::Logs => (streams::logs(view)),
             Tab::History => (history(view, name, rollback)),
             Tab::Tasks => {
-                (charts::all(view, services.iter().any(|it| it.service.spec.has_routes())))
+                (charts::all(view, services.iter().any(|service| service.service.spec.has_routes())))
                 p.note { @if nodes > NODES_MAX { "The charts cover " (NODES_MAX) " of " (nodes) " nodes." } }
                 (above_tasks)
                 (section("Tasks", lists::tasks(view)))
@@ -93,14 +95,15 @@ fn tabs(
 }
 
 /// An update or trial that has not ended.
-fn progress(view: &View<'_>, it: &ServiceView) -> Option<Markup> {
-    let (state, service) = (states::update(it)?, &it.service);
+fn progress(view: &View<'_>, shown: &ServiceView) -> Option<Markup> {
+    let state = states::update(shown)?;
+    let service = &shown.service;
     let status = service.update_status.as_ref()?;
     Some(html! {
         .card.progress {
             .line {
-                (link("services", it.name())) (state) span.note { (prose(&status.message)) }
-                @if service.open_trial().is_some() { (button(view.swarm, Verb::Promote, it.name(), None)) }
+                (link("services", shown.name())) (state) span.note { (prose(&status.message)) }
+                @if service.open_trial().is_some() { (button(view.swarm, Verb::Promote, shown.name(), None)) }
             }
             @if let Some(trial) = service.open_trial() {
                 label {
@@ -121,7 +124,7 @@ fn progress(view: &View<'_>, it: &ServiceView) -> Option<Markup> {
                     }
                 }
             } @else {
-                label { (it.updated) " of " (it.desired) " tasks are updated" progress max=(it.desired) value=(it.updated) {} }
+                label { (shown.updated) " of " (shown.desired) " tasks are updated" progress max=(shown.desired) value=(shown.updated) {} }
             }
         }
     })
@@ -130,33 +133,34 @@ fn progress(view: &View<'_>, it: &ServiceView) -> Option<Markup> {
 fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
     html! {
         @for (age, deployment) in view.feeds.history.iter().flatten().rev().enumerate() {
-            @let it = &deployment.view;
-            details.card #{ "deployment" (it.number) } open[age == 0] {
+            @let record = &deployment.view;
+            details.card #{ "deployment" (record.number) } open[age == 0] {
                 summary.line {
-                    b { "#" (it.number) }
-                    @match it.outcome {
+                    b { "#" (record.number) }
+                    @match record.outcome {
                         Outcome::Succeeded => (badge(Tone::Good, "succeeded")),
-                        Outcome::Failed if it.is_rejected => (badge(Tone::Bad, "rolled back")),
+                        Outcome::Failed if record.is_rejected => (badge(Tone::Bad, "rolled back")),
                         Outcome::Failed => (badge(Tone::Bad, "failed")),
                         Outcome::Unfinished if age == 0 => (badge(Tone::Busy, "in progress")),
                         Outcome::Unfinished => (badge(Tone::Quiet, "unfinished")),
                     }
-                    span { (deployment.summary) } span.note { (it.user) } (ago(view.now, it.created_at))
+                    span { (deployment.summary) } span.note { (record.user) } (ago(view.now, record.created_at))
                 }
-                @for warning in &it.changes.warnings { p.note { (warning) } }
-                (differences(&it.changes.objects))
-                @if age > 0 { (button(view.swarm, rollback, name, Some(it.number))) }
+                @for warning in &record.changes.warnings { p.note { (warning) } }
+                (differences(&record.changes.objects))
+                @if age > 0 { (button(view.swarm, rollback, name, Some(record.number))) }
             }
         }
     }
 }
 
-pub(super) fn node(view: &View<'_>, it: &NodeView) -> Markup {
-    let (node, name) = (&it.node, it.node.hostname());
+pub(super) fn node(view: &View<'_>, shown: &NodeView) -> Markup {
+    let node = &shown.node;
+    let name = shown.node.hostname();
     let machine = node.description.clone().unwrap_or_default();
     let button = |verb| button(view.swarm, verb, &node.id.to_string(), None);
     let details = facts(&[
-        ("Role", html! { (states::role(it)) }),
+        ("Role", html! { (states::role(shown)) }),
         ("Address", html! { @if let Some(address) = node.status.addr { (address) } }),
         ("CPUs", html! { (types::cpus::decimal(machine.resources.nano_cpus)) }),
         ("Memory", html! { (human::memory(machine.resources.memory_bytes)) }),
@@ -166,13 +170,13 @@ pub(super) fn node(view: &View<'_>, it: &NodeView) -> Markup {
     ]);
     html! {
         header {
-            h1 { (name) (states::node(it)) }
+            h1 { (name) (states::node(shown)) }
             @if node.spec.availability != Availability::Active { (button(Verb::Activate)) }
             @if node.spec.availability != Availability::Drain { (button(Verb::Drain)) }
         }
         (details)
-        (findings(view, |it| it == name))
-        (charts::all(view, it.has_proxy && !view.swarm.routes.is_empty()))
+        (findings(view, |used| used == name))
+        (charts::all(view, shown.has_proxy && !view.swarm.routes.is_empty()))
         (section("Tasks", lists::tasks(view)))
         (section("Containers without a service", machine::containers(view)))
     }

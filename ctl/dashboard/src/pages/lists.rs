@@ -15,10 +15,10 @@ use crate::snapshot::ServiceView;
 use crate::view::View;
 
 fn selected<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceView> {
-    view.services().into_iter().filter(|it| {
-        let spec = &it.service.spec;
+    view.services().into_iter().filter(|service| {
+        let spec = &service.service.spec;
         view.shows(
-            &[&spec.name, &it.service.id.to_string(), &spec.task.container.image.to_string()],
+            &[&spec.name, &service.service.id.to_string(), &spec.task.container.image.to_string()],
             &spec.labels,
         )
     })
@@ -27,38 +27,36 @@ fn selected<'a>(view: &View<'a>) -> impl Iterator<Item = &'a ServiceView> {
 pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
     let mut stacks = BTreeMap::<_, Vec<_>>::new();
     for service in &view.swarm.services {
-        if let Some(name) = service.stack().filter(|it| view.feeds.matches([*it])) {
+        if let Some(name) = service.stack().filter(|stack| view.feeds.matches([*stack])) {
             stacks.entry(name).or_default().push(service);
         }
     }
     table(&["Name", "Tasks", "Services", "Changed"], stacks, |(name, all)| {
-        let lasting = || all.iter().filter(|it| it.job.is_none());
+        let lasting = || all.iter().filter(|service| service.job.is_none());
         let tasks = states::replicas(
-            lasting().map(|it| it.running.min(it.desired)).sum(),
-            lasting().map(|it| it.desired).sum(),
+            lasting().map(|service| service.running.min(service.desired)).sum(),
+            lasting().map(|service| service.desired).sum(),
         );
         html! { tr {
             td { (link("stacks", name)) }
-            td { (tasks) " " (all.iter().find_map(|it| states::update(it)).unwrap_or_default()) }
+            td { (tasks) " " (all.iter().find_map(|service| states::update(service)).unwrap_or_default()) }
             td.wide.list { @for service in &all { (link("services", service.name())) } }
-            td { (ago(view.now, all.iter().map(|it| it.service.meta.updated_at).max().unwrap_or_default())) }
+            td { (ago(view.now, all.iter().map(|service| service.service.meta.updated_at).max().unwrap_or_default())) }
         } }
     })
 }
 
 /// Its routes and published ports.
 pub(super) fn endpoints(view: &ServiceView) -> String {
-    let ports = view
-        .service
-        .endpoint
-        .ports
-        .iter()
-        .map(|it| format!("{} → {}/{}", it.published_port, it.target_port, it.protocol));
+    let ports =
+        view.service.endpoint.ports.iter().map(|port| {
+            format!("{} → {}/{}", port.published_port, port.target_port, port.protocol)
+        });
     view.service
         .spec
         .routes()
         .iter()
-        .map(|it| it.name())
+        .map(|route| route.name())
         .chain(ports)
         .collect::<Vec<_>>()
         .join(", ")
@@ -67,31 +65,31 @@ pub(super) fn endpoints(view: &ServiceView) -> String {
 pub(super) fn services(view: &View<'_>) -> Option<Markup> {
     table(
         &["Name", "Tasks", "Image", "Reached at", "Changed"],
-        selected(view).filter(|it| it.job.is_none()),
-        |it| {
-            html! { tr #(it.service.id) {
-                td { (link("services", it.name())) }
-                td { (states::service(it)) " " (states::update(it).unwrap_or_default()) }
-                td { (image(&it.service.spec.task.container.image.to_string())) }
-                td.wide { (endpoints(it)) }
-                td { (ago(view.now, it.service.meta.updated_at)) }
+        selected(view).filter(|service| service.job.is_none()),
+        |service| {
+            html! { tr #(service.service.id) {
+                td { (link("services", service.name())) }
+                td { (states::service(service)) " " (states::update(service).unwrap_or_default()) }
+                td { (image(&service.service.spec.task.container.image.to_string())) }
+                td.wide { (endpoints(service)) }
+                td { (ago(view.now, service.service.meta.updated_at)) }
             } }
         },
     )
 }
 
 pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
-    let jobs = selected(view).filter_map(|it| Some((it, it.job.as_ref()?)));
-    table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(it, job)| {
-        let last = it.service.job_status.filter(|_| !it.service.awaits_first_run());
+    let jobs = selected(view).filter_map(|service| Some((service, service.job.as_ref()?)));
+    table(&["Name", "Status", "Schedule", "Last run", "Next run", ""], jobs, |(service, job)| {
+        let last = service.service.job_status.filter(|_| !service.service.awaits_first_run());
         let next = job.runs.next_run.map(|at| human::duration(Timestamp(at).since(view.now)));
-        html! { tr #(it.service.id) {
-            td { (link("services", it.name())) }
-            td { (states::service(it)) }
+        html! { tr #(service.service.id) {
+            td { (link("services", service.name())) }
+            td { (states::service(service)) }
             td { code { (job.schedule) } }
             td { @if let Some(last) = last { (ago(view.now, last.last_execution)) } }
             td { @if let Some(next) = next { "in " (next.to_lowercase()) } }
-            td.end { (button(view.swarm, Verb::RunJob, it.name(), None)) }
+            td.end { (button(view.swarm, Verb::RunJob, service.name(), None)) }
         } }
     })
 }
@@ -99,12 +97,12 @@ pub(super) fn jobs(view: &View<'_>) -> Option<Markup> {
 pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
     let swarm = view.swarm;
     let mut tasks = view.tasks();
-    tasks.retain(|it| {
+    tasks.retain(|task| {
         view.feeds.matches([
-            &*it.container_name(),
-            &it.status.err,
-            &it.spec.container.image.to_string(),
-            &states::task(swarm, it).1,
+            &*task.container_name(),
+            &task.status.err,
+            &task.spec.container.image.to_string(),
+            &states::task(swarm, task).1,
         ])
     });
     table(&["Name", "State", "Node", "Image", "Since", ""], tasks, |task| {
@@ -125,41 +123,43 @@ pub(super) fn tasks(view: &View<'_>) -> Option<Markup> {
 
 pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
     let mut counts = HashMap::<_, usize>::new();
-    for task in view.swarm.tasks.iter().filter(|it| view.swarm.runs(it)) {
+    for task in view.swarm.tasks.iter().filter(|task| view.swarm.runs(task)) {
         *counts.entry(task.node_id).or_default() += 1;
     }
     let nodes = view
         .swarm
         .nodes_by_name()
         .into_iter()
-        .map(|it| (it, it.node.status.addr.map(|it| it.to_string()).unwrap_or_default()));
-    let nodes = nodes.filter(|(it, address)| {
-        view.shows(&[&it.node.hostname(), &it.node.id.to_string(), address], &it.node.spec.labels)
-    });
+        .map(|node| (node, node.node.status.addr.map(|addr| addr.to_string()).unwrap_or_default()))
+        .filter(|(node, address)| {
+            view.shows(
+                &[&node.node.hostname(), &node.node.id.to_string(), address],
+                &node.node.spec.labels,
+            )
+        });
     table(
         &["Name", "State", "Role", "Tasks", "Address", "Version", "Labels"],
         nodes,
-        |(it, address)| {
-            html! { tr #(it.node.id) {
-                td { (node_link(Some(it))) }
-                td { (states::node(it)) }
-                td { (states::role(it)) }
-                td { (counts.get(&Some(it.node.id)).unwrap_or(&0)) }
+        |(node, address)| {
+            html! { tr #(node.node.id) {
+                td { (node_link(Some(node))) }
+                td { (states::node(node)) }
+                td { (states::role(node)) }
+                td { (counts.get(&Some(node.node.id)).unwrap_or(&0)) }
                 td { (address) }
-                td { @if let Some(it) = &it.node.description { (it.engine_version) } }
-                td.wide { (labels(&it.node.spec.labels)) }
+                td { @if let Some(node) = &node.node.description { (node.engine_version) } }
+                td.wide { (labels(&node.node.spec.labels)) }
             } }
         },
     )
 }
 
 pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
-    let routes =
-        view.swarm.routes.iter().filter(|it| {
-            view.shows(&[&it.status.route.name(), &it.status.service], &Labels::new())
-        });
-    let table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |it| {
-        let status = &it.status;
+    let routes = view.swarm.routes.iter().filter(|route| {
+        view.shows(&[&route.status.route.name(), &route.status.service], &Labels::new())
+    });
+    let table = table(&["Route", "Service", "Tasks", "Certificate"], routes, |route| {
+        let status = &route.status;
         let tone = match (status.not_after > view.now, status.certificate_problem.is_empty()) {
             _ if status.route.tls == Tls::Off => Tone::Quiet,
             (true, true) if status.late_at() > view.now => Tone::Good,
@@ -171,25 +171,21 @@ pub(super) fn routes(view: &View<'_>) -> Option<Markup> {
             td { b { (status.route.name()) } }
             td { (link("services", &status.service)) ":" (status.route.port) }
             td { (states::replicas(status.running_tasks, status.desired_tasks)) }
-            td.wide { (badge(tone, &it.certificate)) }
+            td.wide { (badge(tone, &route.certificate)) }
         } }
     })?;
     Some(html! { (table) p.note { "Addresses for DNS: " (view.swarm.proxies) } })
 }
 
 pub(super) fn networks(view: &View<'_>) -> Option<Markup> {
-    let networks = view
-        .swarm
-        .networks
-        .iter()
-        .filter(|it| view.shows(&[&it.spec.name, &it.id.to_string()], &it.spec.labels));
+    let networks = view.swarm.networks.iter().filter(|network| {
+        view.shows(&[&network.spec.name, &network.id.to_string()], &network.spec.labels)
+    });
     table(&["Name", "Used by", "Labels"], networks, |network| {
-        let tasks = view
-            .swarm
-            .tasks
-            .iter()
-            .filter(|it| it.attachments.iter().any(|it| it.network == network.id));
-        let users: std::collections::BTreeSet<_> = tasks.map(|it| &it.service_name).collect();
+        let tasks = view.swarm.tasks.iter().filter(|task| {
+            task.attachments.iter().any(|attachment| attachment.network == network.id)
+        });
+        let users: std::collections::BTreeSet<_> = tasks.map(|task| &task.service_name).collect();
         html! { tr {
             td { b { (network.spec.name) } }
             td.wide.list { @for name in users { (link("services", name)) } }
@@ -211,18 +207,19 @@ fn contents<Id: Copy + ToString + Into<ContentId>>(
     all: &[Content<Id>],
     verb: Verb,
 ) -> Option<Markup> {
-    let contents =
-        all.iter().filter(|it| view.shows(&[&it.spec.name, &it.id.to_string()], &it.spec.labels));
+    let contents = all.iter().filter(|content| {
+        view.shows(&[&content.spec.name, &content.id.to_string()], &content.spec.labels)
+    });
     table(&["Name", "Version", "Used by", "Changed", ""], contents, |content| {
-        let users = view.swarm.services.iter().filter(|it| {
-            it.service.spec.task.container.contents().any(|it| it.id == content.id.into())
+        let users = view.swarm.services.iter().filter(|service| {
+            service.service.spec.task.container.contents().any(|used| used.id == content.id.into())
         });
         let tls = Tls::Secret(content.spec.name.to_lowercase());
         let routes = view
             .swarm
             .routes
             .iter()
-            .filter(|it| verb == Verb::UpdateSecret && it.status.route.tls == tls);
+            .filter(|route| verb == Verb::UpdateSecret && route.status.route.tls == tls);
         html! { tr #(content.id.to_string()) {
             td { b { (content.spec.name) } }
             td { @if let Some(driver) = &content.spec.driver { (driver.name) } @else { (content.newest()) } }

@@ -28,9 +28,9 @@ fn state(container: &Container) -> Markup {
 }
 
 fn ports(container: &Container) -> String {
-    let published = container.ports.iter().filter(|it| it.published_port > 0);
+    let published = container.ports.iter().filter(|port| port.published_port > 0);
     let ports: BTreeSet<_> =
-        published.map(|it| format!("{} → {}", it.published_port, it.target_port)).collect();
+        published.map(|port| format!("{} → {}", port.published_port, port.target_port)).collect();
     Vec::from_iter(ports).join(", ")
 }
 
@@ -40,10 +40,12 @@ pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
         .feeds
         .machines
         .iter()
-        .flat_map(|(node, it)| it.containers.iter().map(|it| (*node, it)));
-    let all = all.filter(|(_, it)| {
-        !(it.is_task && swarm.is_swarm()) && view.shows(&[&it.name, &it.id, &it.image], &it.labels)
-    });
+        .flat_map(|(node, machine)| machine.containers.iter().map(|container| (*node, container)))
+        .filter(|(_, container)| {
+            !(container.is_task && swarm.is_swarm())
+                && view
+                    .shows(&[&container.name, &container.id, &container.image], &container.labels)
+        });
     let columns = [
         "Name",
         "State",
@@ -53,15 +55,15 @@ pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
         "Created",
         "",
     ];
-    table(&columns, all, |(node, it)| {
+    table(&columns, all, |(node, container)| {
         html! { tr {
-            td { @if node.is_none() { (link("containers", &it.name)) } @else { b { (it.name) } } }
-            td { (state(it)) }
+            td { @if node.is_none() { (link("containers", &container.name)) } @else { b { (container.name) } } }
+            td { (state(container)) }
             td { (node_link(node.or(swarm.own_node).and_then(|id| swarm.nodes.get(&id)))) }
-            td { (image(&it.image)) }
-            td.wide { (ports(it)) }
-            td { (ago(view.now, Timestamp(it.created))) }
-            td.end { @if node.is_none() && it.state() == State::Running { (shell(swarm, &it.name)) } }
+            td { (image(&container.image)) }
+            td.wide { (ports(container)) }
+            td { (ago(view.now, Timestamp(container.created))) }
+            td.end { @if node.is_none() && container.state() == State::Running { (shell(swarm, &container.name)) } }
         } }
     })
 }
@@ -70,17 +72,17 @@ pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
     let Some(machine) = view.feeds.machines.get(&None) else {
         return Some(html! { header { h1 { (name) } } });
     };
-    let it = machine.containers.iter().find(|it| it.name == name)?;
+    let container = machine.containers.iter().find(|container| container.name == name)?;
     let details = facts(&[
-        ("Image", image(&it.image)),
-        ("Command", html! { (it.command.join(" ")) }),
-        ("Ports", html! { (ports(it)) }),
-        ("Networks", html! { (it.networks.join(", ")) }),
-        ("Mounts", html! { (it.mounts.join(", ")) }),
-        ("Labels", labels(&it.labels)),
+        ("Image", image(&container.image)),
+        ("Command", html! { (container.command.join(" ")) }),
+        ("Ports", html! { (ports(container)) }),
+        ("Networks", html! { (container.networks.join(", ")) }),
+        ("Mounts", html! { (container.mounts.join(", ")) }),
+        ("Labels", labels(&container.labels)),
     ]);
     Some(html! {
-        header { h1 { (name) (state(it)) } (shell(view.swarm, name)) }
+        header { h1 { (name) (state(container)) } (shell(view.swarm, name)) }
         (details)
         (charts::all(view, false))
         h2 { "Logs" }
@@ -96,34 +98,39 @@ pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
             .get(&None)?
             .volumes
             .iter()
-            .filter(|it| view.shows(&[&it.name], &it.labels));
-        return table(&["Name", "Driver", "Used by", "Created"], volumes, |it| {
+            .filter(|volume| view.shows(&[&volume.name], &volume.labels));
+        return table(&["Name", "Driver", "Used by", "Created"], volumes, |volume| {
             html! { tr {
-                td { b { (it.name) } }
-                td { (it.driver) }
-                td.wide { (it.tasks.join(", ")) }
-                td { (ago(view.now, Timestamp(it.created_at))) }
+                td { b { (volume.name) } }
+                td { (volume.driver) }
+                td.wide { (volume.tasks.join(", ")) }
+                td { (ago(view.now, Timestamp(volume.created_at))) }
             } }
         });
     }
     let mut mounts = HashMap::<_, Vec<_>>::new();
-    for task in view.swarm.tasks.iter().filter(|it| !it.status.state.is_terminal()) {
-        mounts
-            .entry(task.node_id)
-            .or_default()
-            .extend(task.spec.container.mounts.iter().map(|it| (&it.source, &task.service_name)));
+    for task in view.swarm.tasks.iter().filter(|task| !task.status.state.is_terminal()) {
+        mounts.entry(task.node_id).or_default().extend(
+            task.spec.container.mounts.iter().map(|mount| (&mount.source, &task.service_name)),
+        );
     }
     let nodes = view.swarm.nodes_by_name().into_iter();
     let volumes = nodes.flat_map(|node| {
-        node.node.description.iter().flat_map(|it| &it.volumes).map(move |it| (node, it))
+        node.node
+            .description
+            .iter()
+            .flat_map(|description| &description.volumes)
+            .map(move |volume| (node, volume))
     });
     table(
         &["Name", "Node", "Data", "Services"],
-        volumes.filter(|(_, it)| view.feeds.matches([&*it.name])),
+        volumes.filter(|(_, volume)| view.feeds.matches([&*volume.name])),
         |(node, volume)| {
             let mounts = mounts.get(&Some(node.node.id)).into_iter().flatten();
-            let users: BTreeSet<_> =
-                mounts.filter(|it| can_name(it.0, &volume.name)).map(|it| it.1).collect();
+            let users: BTreeSet<_> = mounts
+                .filter(|mount| can_name(mount.0, &volume.name))
+                .map(|mount| mount.1)
+                .collect();
             html! { tr {
                 td { b { (volume.name) } }
                 td { (node_link(Some(node))) @if !node.is_ready() { " " (states::node(node)) } }

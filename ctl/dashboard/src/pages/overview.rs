@@ -38,18 +38,18 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         };
     }
     let mut tasks = HashMap::<_, Vec<_>>::new();
-    for task in swarm.tasks.iter().filter(|it| !it.status.state.is_terminal()) {
+    for task in swarm.tasks.iter().filter(|task| !task.status.state.is_terminal()) {
         tasks.entry(task.node_id).or_default().push(task);
     }
     let mut nodes = swarm.nodes_by_name();
-    nodes.sort_by_key(|it| view.is_large() && it.is_ready());
+    nodes.sort_by_key(|node| view.is_large() && node.is_ready());
     html! {
         header {
             h1 { "Overview" }
             p.note #totals {
-                (nodes.iter().filter(|it| it.is_ready()).count()) " of " (count(nodes.len(), "node")) " ready · "
+                (nodes.iter().filter(|node| node.is_ready()).count()) " of " (count(nodes.len(), "node")) " ready · "
                 (count(swarm.services.len(), "service")) " · "
-                (count(swarm.tasks.iter().filter(|it| swarm.runs(it)).count(), "task")) " running"
+                (count(swarm.tasks.iter().filter(|task| swarm.runs(task)).count(), "task")) " running"
             }
         }
         (findings(view, |_| true))
@@ -59,7 +59,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
                 @if let Some(state) = states::update(service) { p.card.line { (link("services", service.name())) (state) } }
             }
         }
-        (section("Waiting for a node", tasks.get(&None).map(|it| tiles(view, it))))
+        (section("Waiting for a node", tasks.get(&None).map(|tasks| tiles(view, tasks))))
         h2 { "Nodes" }
         .nodes.large[view.is_large()] {
             @for node in nodes.iter().take(CARDS_MAX) {
@@ -71,13 +71,16 @@ pub(super) fn page(view: &View<'_>) -> Markup {
 }
 
 fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Finding)> {
-    view.swarm.findings.iter().chain(view.examination.into_iter().flat_map(|it| &it.1).flatten())
+    view.swarm
+        .findings
+        .iter()
+        .chain(view.examination.into_iter().flat_map(|examination| &examination.1).flatten())
 }
 
 /// The problems of the objects with the selected names, errors first.
 pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Markup {
-    let mut found: Vec<_> = all_findings(view).filter(|it| selects(&it.0)).collect();
-    found.sort_by_key(|(_, it)| (!it.is_error, &it.check, &it.problem));
+    let mut found: Vec<_> = all_findings(view).filter(|finding| selects(&finding.0)).collect();
+    found.sort_by_key(|(_, finding)| (!finding.is_error, &finding.check, &finding.problem));
     let groups: Vec<_> = found.chunk_by(|a, b| a.1 == b.1).collect();
     html! {
         section aria-label="Problems" {
@@ -108,7 +111,7 @@ fn remedy(view: &View<'_>, finding: &Finding) -> String {
 }
 
 fn subject(view: &View<'_>, name: &str) -> Markup {
-    match view.swarm.nodes.values().find(|it| it.node.hostname() == name) {
+    match view.swarm.nodes.values().find(|node| node.node.hostname() == name) {
         None if view.swarm.service(name).is_some() => link("services", name),
         None => html! { b { (name) } },
         node => node_link(node),
@@ -136,17 +139,23 @@ fn verdict(view: &View<'_>) -> Markup {
 }
 
 fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
-    let size = node.node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
-    let reserved = || tasks.iter().map(|it| &it.spec.resources.reservations);
-    let (kind, load) = match view.is_large() {
-        true => (
+    let size = node
+        .node
+        .description
+        .as_ref()
+        .map(|description| description.resources.clone())
+        .unwrap_or_default();
+    let reserved = || tasks.iter().map(|task| &task.spec.resources.reservations);
+    let (kind, load) = if view.is_large() {
+        (
             " reserved",
             Some([
-                reserved().map(|it| it.nano_cpus as f64).sum(),
-                reserved().map(|it| it.memory_bytes as f64).sum(),
+                reserved().map(|reserved| reserved.nano_cpus as f64).sum(),
+                reserved().map(|reserved| reserved.memory_bytes as f64).sum(),
             ]),
-        ),
-        false => ("", view.feeds.meter.of_node(node.node.id).map(|it| [it.cpus * 1e9, it.bytes])),
+        )
+    } else {
+        ("", view.feeds.meter.of_node(node.node.id).map(|usage| [usage.cpus * 1e9, usage.bytes]))
     };
     let load = load.filter(|_| node.is_ready());
     let [cpu, bytes] = load.unwrap_or_default();

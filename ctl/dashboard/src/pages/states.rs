@@ -30,13 +30,14 @@ pub(super) fn task_name(task: &Task) -> String {
 }
 
 pub(super) fn is_candidate(swarm: &Snapshot, task: &Task) -> bool {
-    swarm.service(&task.service_name).is_some_and(|it| {
-        it.service.open_trial().is_some() && it.service.side(task) == Side::Candidate
+    swarm.service(&task.service_name).is_some_and(|service| {
+        service.service.open_trial().is_some() && service.service.side(task) == Side::Candidate
     })
 }
 
 pub(super) fn node(view: &NodeView) -> Markup {
-    let (state, availability) = (view.node.status.state, view.node.spec.availability);
+    let state = view.node.status.state;
+    let availability = view.node.spec.availability;
     let tone = match state {
         NodeState::Ready => Tone::Good,
         NodeState::Down => Tone::Bad,

@@ -17,7 +17,7 @@ pub(super) fn filter(view: &View<'_>) -> Markup {
 }
 
 pub(super) fn logs(view: &View<'_>) -> Markup {
-    let tasks: HashMap<_, _> = view.tasks().into_iter().map(|it| (it.id, it)).collect();
+    let tasks: HashMap<_, _> = view.tasks().into_iter().map(|task| (task.id, task)).collect();
     html! {
         .line {
             (filter(view))
@@ -28,7 +28,7 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
                 p #{ "line" (number) } {
                     (clock(Timestamp(line.timestamp)))
                     @if let Some(task) = line.task_id.parse::<TaskId>().ok().and_then(|id| tasks.get(&id)) {
-                        b { (states::task_name(task)) @if let Some(it) = view.swarm.node_of(task) { "@" (it.node.hostname()) } }
+                        b { (states::task_name(task)) @if let Some(node) = view.swarm.node_of(task) { "@" (node.node.hostname()) } }
                     }
                     (without_colors(&String::from_utf8_lossy(&line.line)))
                 }
@@ -42,7 +42,7 @@ fn without_colors(line: &str) -> String {
     // Afterwards, each escape character starts a color.
     let line = types::escape::colored_line(line);
     let mut parts = line.split('\x1b');
-    parts.next().into_iter().chain(parts.filter_map(|it| Some(it.split_once('m')?.1))).collect()
+    parts.next().into_iter().chain(parts.filter_map(|part| Some(part.split_once('m')?.1))).collect()
 }
 
 pub(super) fn events(view: &View<'_>) -> Option<Markup> {
@@ -57,7 +57,7 @@ pub(super) fn events(view: &View<'_>) -> Option<Markup> {
             td { b.clipped { (event.action) } }
             td { span.clipped title=(event.id) { (short(event.attributes.get("name").unwrap_or(&event.id))) } }
             td.wide.list {
-                @for (key, value) in event.attributes.iter().filter(|it| is_detail(it.0)) {
+                @for (key, value) in event.attributes.iter().filter(|attribute| is_detail(attribute.0)) {
                     span { span.note { (key) " " } (short(value)) }
                 }
             }
@@ -67,9 +67,10 @@ pub(super) fn events(view: &View<'_>) -> Option<Markup> {
 
 /// Drops the digest of an image, and most of the ID of a container.
 fn short(value: &str) -> &str {
-    match value.len() == 64 && value.bytes().all(|it| it.is_ascii_hexdigit()) {
-        true => &value[..12],
-        false => value.split("@sha256:").next().unwrap_or_default(),
+    if value.len() == 64 && value.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        &value[..12]
+    } else {
+        value.split("@sha256:").next().unwrap_or_default()
     }
 }
 

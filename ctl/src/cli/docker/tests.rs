@@ -56,11 +56,10 @@ const MISSING_FLAGS: [&str; 21] = [
 
 /// Each command of Docker, with its names and its flags.
 fn recorded() -> Vec<(Vec<&'static str>, &'static str)> {
-    let lines = include_str!("commands.txt").lines();
-    let lines = lines.filter(|line| !line.starts_with('#'));
+    let lines = include_str!("commands.txt").lines().filter(|line| !line.starts_with('#'));
     let parts = lines.map(|line| line.split_once(':').unwrap());
-    let commands = parts.map(|(names, flags)| (names.split(',').collect(), flags));
-    let commands: Vec<_> = commands.collect();
+    let commands: Vec<_> =
+        parts.map(|(names, flags)| (names.split(',').collect(), flags)).collect();
     assert!(commands.len() > 100, "the recording is incomplete");
     commands
 }
@@ -122,8 +121,8 @@ fn only_the_listed_flags_of_docker_are_missing() {
         let Some(command) = equivalent(&program, &name) else {
             continue;
         };
-        let flags = flags.split_whitespace();
-        let flags: Vec<&str> = flags.filter(|flag| !has_flag(command, flag)).collect();
+        let flags: Vec<&str> =
+            flags.split_whitespace().filter(|flag| !has_flag(command, flag)).collect();
         if !flags.is_empty() {
             missing.insert(format!("{name}: {}", flags.join(" ")));
         }
@@ -172,7 +171,8 @@ async fn docker_socket_selects_the_other_socket_of_its_daemon() {
     let dir = tempfile::tempdir().unwrap();
     let host = |name: &str| format!("unix://{}", dir.path().join(name).display());
     let listen = |name: &str| UnixListener::bind(dir.path().join(name)).unwrap();
-    let (given, usual) = (host("docker.sock"), host("usual.sock"));
+    let given = host("docker.sock");
+    let usual = host("usual.sock");
     let _usual = listen("usual.sock");
     assert_eq!(own_socket(&given, &usual).await, None);
     let _given = listen("docker.sock");

@@ -120,7 +120,7 @@ pub(super) fn with_time(path: &Path, now: Timestamp) -> PathBuf {
 
 fn name_parts(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.map(|part| part.to_string_lossy().into_owned());
-    let extension = text(path.extension()).map(|it| format!(".{it}"));
+    let extension = text(path.extension()).map(|extension| format!(".{extension}"));
     (text(path.file_stem()).unwrap_or_default(), extension.unwrap_or_default())
 }
 
@@ -143,19 +143,24 @@ pub(super) fn delete_old(
     let entries = std::fs::read_dir(directory).map_err(failed(directory))?;
     let (stem, extension) = name_parts(series);
     let is_member = |name: &str| {
-        let time = name.strip_prefix(&*stem).and_then(|rest| rest.strip_prefix('-'));
-        let time = time.and_then(|rest| rest.strip_suffix(&*extension));
+        let time = name
+            .strip_prefix(&*stem)
+            .and_then(|rest| rest.strip_prefix('-'))
+            .and_then(|rest| rest.strip_suffix(&*extension));
         time.is_some_and(is_time)
     };
-    let names = entries.flatten().map(|entry| entry.file_name());
-    let mut names: Vec<String> =
-        names.filter_map(|name| name.into_string().ok()).filter(|name| is_member(name)).collect();
+    let mut names: Vec<String> = entries
+        .flatten()
+        .map(|entry| entry.file_name())
+        .filter_map(|name| name.into_string().ok())
+        .filter(|name| is_member(name))
+        .collect();
     let is_written = |name: &String| written.file_name() == Some(OsStr::new(name));
     names.sort_unstable_by(|a, b| (is_written(b), b).cmp(&(is_written(a), a)));
     let paths = names.into_iter().map(|name| directory.join(name));
     let is_own = |path: &PathBuf| {
-        let header = open(path).ok().and_then(|mut it| Header::read(&mut it).ok());
-        header.is_some_and(|it| it.cluster_id == cluster_id)
+        let header = open(path).ok().and_then(|mut file| Header::read(&mut file).ok());
+        header.is_some_and(|header| header.cluster_id == cluster_id)
     };
     for path in paths.filter(is_own).skip(keep as usize) {
         std::fs::remove_file(&path).map_err(failed(&path))?;

@@ -80,8 +80,7 @@ impl Restore {
         });
         let parts = std::iter::once(Part::Options(options)).chain(chunks);
         let requests = parts.map(|part| RestoreRequest { part: Some(part) });
-        let restored = daemon.restore(tokio_stream::iter(requests)).await?;
-        let restored = restored.into_inner();
+        let restored = daemon.restore(tokio_stream::iter(requests)).await?.into_inner();
         output::text(format!(
             "Restored {}.\nCurrent node ({}) is its only manager, at {}.\n",
             summary(&header),

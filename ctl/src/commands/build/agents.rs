@@ -57,7 +57,8 @@ impl Agents {
         agents: &[Agent],
         requests: mpsc::Sender<BuildRequest>,
     ) -> Result<Self, Error> {
-        let (mut sockets, mut own) = (BTreeMap::new(), Vec::new());
+        let mut sockets = BTreeMap::new();
+        let mut own = Vec::new();
         let is_socket =
             |path: &Path| path.metadata().is_ok_and(|found| found.file_type().is_socket());
         for Agent { id, paths } in agents {
@@ -96,7 +97,8 @@ impl Agents {
         if let Some(socket) = self.sockets.get(&opens) {
             let (sender, questions) = mpsc::channel(UNREAD_MAX);
             self.open.insert(connection, sender);
-            let (socket, requests) = (socket.clone(), self.requests.clone());
+            let socket = socket.clone();
+            let requests = self.requests.clone();
             self.connections.spawn(async move {
                 let answer = |data| {
                     let opens = String::new();

@@ -45,8 +45,9 @@ impl Answers {
         files: &BuildFiles,
         build: &Build,
     ) -> Result<Self, Error> {
-        let (mut directories, mut archives, mut nodes) =
-            (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let mut directories = BTreeMap::new();
+        let mut archives = BTreeMap::new();
+        let mut nodes = Vec::new();
         match files.source.clone() {
             Source::Directory(path) => {
                 drop(directories.insert(String::new(), (path, files.ignore.clone())))
@@ -136,10 +137,12 @@ impl Answers {
     async fn list(&mut self, context: &str) -> Result<(), String> {
         let listed = match self.directories.get(context) {
             Some((directory, ignore)) => {
-                let (directory, ignore) = (directory.clone(), ignore.clone());
+                let directory = directory.clone();
+                let ignore = ignore.clone();
                 let listing = move || context::list(&directory, &ignore);
-                let listed = tokio::task::spawn_blocking(listing).await;
-                let listed = listed.map_err(|error| error.to_string())?;
+                let listed = tokio::task::spawn_blocking(listing)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 listed.map_err(|error| error.to_string())?
             }
             None => Listed::default(),
@@ -198,8 +201,7 @@ impl Answers {
 
     async fn secret(&self, id: &str) -> Result<(), String> {
         let secret = self.secrets.iter().find(|secret| secret.id == id);
-        let value = secret.map(Secret::read).transpose();
-        let value = value.map_err(|error| error.to_string())?;
+        let value = secret.map(Secret::read).transpose().map_err(|error| error.to_string())?;
         self.send(Request::Secret(wire::Secret {
             exists: value.is_some(),
             value: value.map(|value| value.to_vec()).unwrap_or_default(),

@@ -79,7 +79,8 @@ pub(super) fn is_url(text: &str) -> bool {
 impl BuildFiles {
     /// Reads the Dockerfile and the `.dockerignore` file, unless only the node can find them.
     pub(super) fn read(path: &Path, file: Option<&Path>) -> Result<Self, Error> {
-        let (text, is_input) = (path.to_string_lossy(), path == Path::new("-"));
+        let text = path.to_string_lossy();
+        let is_input = path == Path::new("-");
         let is_file_input = file == Some(Path::new("-"));
         if is_input && is_file_input {
             let problem = "standard input cannot be both the context and the Dockerfile";
@@ -150,7 +151,8 @@ impl BuildFiles {
 
 /// The Dockerfile of a directory if the user names none.
 pub(super) fn default_dockerfile(directory: &Path) -> PathBuf {
-    let (upper, lower) = (directory.join(DOCKERFILE), directory.join("dockerfile"));
+    let upper = directory.join(DOCKERFILE);
+    let lower = directory.join("dockerfile");
     if !upper.exists() && lower.exists() { lower } else { upper }
 }
 
@@ -158,9 +160,8 @@ pub(super) fn default_dockerfile(directory: &Path) -> PathBuf {
 pub(super) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
     let bytes = if path.is_file() { read(path, FILE_BYTES_MAX)? } else { Vec::new() };
     let text = String::from_utf8_lossy(&bytes).into_owned();
-    let ignore = Ignore::parse(&text);
-    let ignore =
-        ignore.map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
+    let ignore = Ignore::parse(&text)
+        .map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
     Ok((ignore, text))
 }
 
@@ -202,13 +203,15 @@ pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
 }
 
 fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> Result<(), Error> {
-    let entries = std::fs::read_dir(directory).map_err(|source| failed(directory, source))?;
-    let entries = entries.map(|entry| entry.map(|entry| (entry.file_name(), entry)));
-    let entries: Result<Vec<_>, _> = entries.collect();
+    let entries: Result<Vec<_>, _> = std::fs::read_dir(directory)
+        .map_err(|source| failed(directory, source))?
+        .map(|entry| entry.map(|entry| (entry.file_name(), entry)))
+        .collect();
     let mut entries = entries.map_err(|source| failed(directory, source))?;
     entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     for (name, entry) in entries {
-        let (is_text, name) = (name.to_str().is_some(), name.to_string_lossy());
+        let is_text = name.to_str().is_some();
+        let name = name.to_string_lossy();
         let path = if parent.is_empty() { name.into_owned() } else { format!("{parent}/{name}") };
         let is_ignored = ignore.line(&path).is_some();
         if is_ignored && ignore.skips_below(&path) {

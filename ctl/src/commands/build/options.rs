@@ -54,7 +54,8 @@ impl FromStr for NamedContext {
 
 impl NamedContext {
     pub(super) fn describe(&self, start: &mut Start) {
-        let (name, value) = (self.name.clone(), &self.value);
+        let name = self.name.clone();
+        let value = &self.value;
         match value.strip_prefix(IMAGE) {
             None if is_url(value) => start.context_urls.insert(name, value.clone()),
             image => start.contexts.insert(name, image.unwrap_or_default().to_owned()),
@@ -86,7 +87,9 @@ impl FromStr for Secret {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut id, mut source, mut is_keyed) = (String::new(), None, false);
+        let mut id = String::new();
+        let mut source = None;
+        let mut is_keyed = false;
         for field in text.split(',') {
             match field.split_once('=') {
                 Some(("id", value)) => value.clone_into(&mut id),
@@ -125,8 +128,7 @@ impl Secret {
             }
             SecretSource::Value(value) => Ok(Zeroizing::new(value.bytes().to_vec())),
             SecretSource::Variable(name) => {
-                let value = std::env::var(name);
-                let value = value.map_err(|_| {
+                let value = std::env::var(name).map_err(|_| {
                     Error::Usage(format!("secret {}: variable {name} is not set", self.id))
                 })?;
                 Ok(Zeroizing::new(value.into_bytes()))

@@ -124,7 +124,8 @@ impl Progress {
         if !step.partial.is_empty() {
             step.end_line(self.mode);
         }
-        let (number, title) = (step.number, &state.title);
+        let number = step.number;
+        let title = &state.title;
         let time = format!("{:.1}s", step.seconds());
         let (result, plain) = match state.state() {
             State::Started => (None, vec![title.clone()]),
@@ -172,7 +173,8 @@ impl Progress {
             return;
         }
         let mut lines: Vec<String> = done.into_iter().collect();
-        let (completed, width) = (lines.len(), width());
+        let completed = lines.len();
+        let width = width();
         for step in self.running.values() {
             lines.push(row(&step.title, &format!("{:.1}s", step.seconds()), width));
             let skipped = step.lines.len().saturating_sub(SHOWN_LINES);
@@ -239,7 +241,8 @@ impl Progress {
     }
 
     fn excerpt(&self, first: u32, last: u32) -> String {
-        let (first, last) = (first as usize, last as usize);
+        let first = first as usize;
+        let last = last as usize;
         excerpt(&self.name, &self.dockerfile, Lines { first, last })
     }
 }

@@ -79,11 +79,14 @@ async fn build_one(
     let failed =
         |problem: &str| Error::Failed(format!("services.{}.build: {problem}", service.name));
     let tag = format!("--tag={}", service.image());
-    let contexts = section.services.iter().filter_map(|(name, service)| {
-        let image = images.get(service)?;
-        Some(format!("--build-context={name}=docker-image://{image}"))
-    });
-    let contexts: Vec<String> = contexts.collect();
+    let contexts: Vec<String> = section
+        .services
+        .iter()
+        .filter_map(|(name, service)| {
+            let image = images.get(service)?;
+            Some(format!("--build-context={name}=docker-image://{image}"))
+        })
+        .collect();
     let own = section.flags.iter().map(String::as_str).filter(|flag| !flags.contains(flag));
     let arguments = own
         .chain(flags.iter().copied())

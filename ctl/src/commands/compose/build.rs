@@ -83,8 +83,9 @@ impl Build {
             (self.pull, "--pull"),
             (self.push, "--push"),
             (self.quiet, "--quiet"),
-        ];
-        let switches = switches.into_iter().filter(|(is_set, _)| *is_set);
+        ]
+        .into_iter()
+        .filter(|(is_set, _)| *is_set);
         let mut flags: Vec<String> = switches.map(|(_, flag)| flag.to_owned()).collect();
         for (flag, values) in [
             ("build-arg", self.build_arg.as_slice()),

@@ -31,8 +31,8 @@ pub(super) struct CopyFiles {
 impl CopyFiles {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let [from, to] = [&self.copy.source, &self.copy.destination].map(|text| in_service(text));
-        let services = from.iter().chain(&to);
-        let services: Vec<String> = services.map(|(service, _)| (*service).to_owned()).collect();
+        let services: Vec<String> =
+            from.iter().chain(&to).map(|(service, _)| (*service).to_owned()).collect();
         let existing = Existing::find(host, flags, &services).await?;
         let mut copy = self.copy.clone();
         if let Some((service, path)) = from {

@@ -47,7 +47,8 @@ impl Down {
             Ok(mut application) => {
                 let services = &mut application.project.services;
                 services.retain(|service| is_named(&self.services, &service.name));
-                let (connection, project) = (&application.connection, &application.project);
+                let connection = &application.connection;
+                let project = &application.project;
                 let shared = self.volumes_of_others(flags, &project.name)?;
                 self.remove(connection, &project.name, Some(project), &shared).await?;
                 if let Some(removed) = self.rmi {

@@ -36,10 +36,8 @@ impl Exec {
         let services = [self.service.clone()];
         let application = project.open_without_contents(host, &services).await?;
         let name = &self.service;
-        let running = application.containers_of(name).await?;
-        let mut running = running.into_iter().filter(is_running);
-        let container = running.find(|container| number_of(container) == Some(self.index));
-        let container = container.ok_or_else(|| {
+        let mut running = application.containers_of(name).await?.into_iter().filter(is_running);
+        let container = running.find(|container| number_of(container) == Some(self.index)).ok_or_else(|| {
             Error::Failed(format!(
                 "service {name:?} has no running container {}: run \"swarmctl compose up -d {name}\"",
                 self.index

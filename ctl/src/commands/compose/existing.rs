@@ -66,7 +66,8 @@ impl Existing {
 
     /// The containers of all enabled services.
     pub(super) async fn of(application: &Application) -> Result<Self, Error> {
-        let (connection, project) = (application.connection.clone(), &application.project);
+        let connection = application.connection.clone();
+        let project = &application.project;
         let mut all = service_containers(&connection, &project.name).await?;
         let levels = take_levels(project, &mut all);
         Ok(Self { connection, levels })

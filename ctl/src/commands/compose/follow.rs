@@ -59,7 +59,8 @@ pub(super) async fn print(
     let logs = Arc::new(logs);
     let mut readers = JoinSet::new();
     for (id, prefix) in sources {
-        let (connection, logs) = (connection.clone(), logs.clone());
+        let connection = connection.clone();
+        let logs = logs.clone();
         readers.spawn(async move {
             let print = |line: &LogLine| logs.print(&prefix, line);
             read(&connection, &id, options, print).await
@@ -120,7 +121,8 @@ pub(super) async fn until_end(
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
             Err(status) => return Err(status.into()),
         };
-        let (name, code) = (&container.name, exit.exit_code);
+        let name = &container.name;
+        let code = exit.exit_code;
         output::note(format_args!("{name} exited with code {code}"));
         if is_final(code) {
             return Ok(Some(code));

@@ -107,9 +107,11 @@ impl Foreground {
         let mut followers = JoinSet::new();
         for (container, (_, prefix)) in containers.into_iter().zip(sources) {
             let prefix = is_shown(container).then_some(prefix);
-            let (connection, container) = (existing.connection.clone(), container.clone());
+            let connection = existing.connection.clone();
+            let container = container.clone();
             let service = service_of(&container).unwrap_or_default().to_owned();
-            let (flags, is_job) = (self.clone(), application.is_job(&service));
+            let flags = self.clone();
+            let is_job = application.is_job(&service);
             followers.spawn(async move {
                 let aborts = move |code| flags.aborts_at(&service, is_job, code);
                 let code =

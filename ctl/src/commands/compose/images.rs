@@ -47,7 +47,8 @@ impl Images {
         let existing = Existing::find(host, flags, &self.services).await?;
         let mut client = existing.connection.images()?;
         let images = client.list(ListImagesRequest {}).await?.into_inner().images;
-        let (mut rows, mut seen) = (vec![], BTreeSet::new());
+        let mut rows = vec![];
+        let mut seen = BTreeSet::new();
         for container in existing.containers() {
             let id = &container.image_id;
             if self.quiet && !seen.insert(id) {
@@ -90,8 +91,8 @@ pub(super) async fn remove(
     project: &Project,
     removed: Removed,
 ) -> Result<(), Error> {
-    let services = project.services.iter();
-    let services = services.filter(|service| removed == Removed::All || !service.names_image);
+    let services =
+        project.services.iter().filter(|service| removed == Removed::All || !service.names_image);
     let names: BTreeSet<&str> = services.map(Service::image).collect();
     let mut client = connection.images()?;
     for name in names {

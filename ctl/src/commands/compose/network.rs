@@ -109,14 +109,15 @@ pub(super) struct ListedNetwork {
 /// All networks of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<ListedNetwork>, Error> {
     let listed = connection.local_networks()?.list(ListNetworksRequest {}).await?;
-    let networks = listed.into_inner().networks.into_iter();
-    let networks = networks.map(|LocalNetwork { network, mut endpoints, .. }| {
-        let network = network.unwrap_or_default();
-        Ok(ListedNetwork {
-            id: network.id,
-            spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
-            user: endpoints.pop().map(|endpoint| endpoint.container_name),
-        })
-    });
+    let networks = listed.into_inner().networks.into_iter().map(
+        |LocalNetwork { network, mut endpoints, .. }| {
+            let network = network.unwrap_or_default();
+            Ok(ListedNetwork {
+                id: network.id,
+                spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
+                user: endpoints.pop().map(|endpoint| endpoint.container_name),
+            })
+        },
+    );
     networks.collect()
 }

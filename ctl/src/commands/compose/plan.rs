@@ -299,8 +299,9 @@ impl<'a> Plan<'a> {
         if !has_name {
             container.name.push_str(REPLACEMENT);
         }
-        let created = Box::pin(self.application.create(image, container)).await;
-        let created = created.map_err(|error| Error::Failed(format!("container {name}: {error}")));
+        let created = Box::pin(self.application.create(image, container))
+            .await
+            .map_err(|error| Error::Failed(format!("container {name}: {error}")));
         let id = created?.id;
         self.ids.insert(name.clone(), id.clone());
         Ok(Action::Create(NewContainer { id, number, name, has_name, has_data }))

@@ -66,7 +66,8 @@ impl ProjectFlags {
 
     /// Reads the files without a daemon.
     pub(super) fn read(&self) -> Result<Project, Error> {
-        let (machine, mut input) = (Machine::default(), self.input(&[])?);
+        let machine = Machine::default();
+        let mut input = self.input(&[])?;
         input.name = compose::project_name(&input, &machine).map(|name| name.to_ascii_lowercase());
         machine.load(&input)
     }
@@ -139,10 +140,11 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
     let containers = all_containers(&connection).await?;
     let volumes = volumes::list(&connection).await?;
     let networks = network::list(&connection).await?;
-    let labels = containers.iter().map(|container| container.labels.get(PROJECT_LABEL));
-    let labels = labels.chain(volumes.iter().map(|volume| volume.labels.get(PROJECT_LABEL)));
-    let labels =
-        labels.chain(networks.iter().map(|network| network.spec.labels.get(PROJECT_LABEL)));
+    let labels = containers
+        .iter()
+        .map(|container| container.labels.get(PROJECT_LABEL))
+        .chain(volumes.iter().map(|volume| volume.labels.get(PROJECT_LABEL)))
+        .chain(networks.iter().map(|network| network.spec.labels.get(PROJECT_LABEL)));
     let projects: Vec<&String> = labels.flatten().collect();
     // A volume that the user has created or restored has no label.
     let prefix = format!("{written}_");
@@ -171,8 +173,12 @@ pub(super) fn is_named(names: &[String], service: &str) -> bool {
 pub(super) fn select<'p>(project: &'p Project, name: &str) -> Result<&'p Service, Error> {
     let mut services = project.services.iter();
     services.find(|service| service.name == name).ok_or_else(|| {
-        let names = project.services.iter().map(|service| service.name.as_str());
-        let names = names.collect::<Vec<_>>().join(", ");
+        let names = project
+            .services
+            .iter()
+            .map(|service| service.name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ");
         Error::Usage(format!(
             "service {name:?} does not exist, or its profile is not enabled: use {names}"
         ))

@@ -63,10 +63,11 @@ impl Pull {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let application = flags.open_without_contents(host, &self.services).await?;
         let services = selected(&application.project, &self.services, self.include_deps);
-        let builders = application.project.services.iter();
-        let builders = builders.filter(|service| service.build.is_some());
+        let builders =
+            application.project.services.iter().filter(|service| service.build.is_some());
         let built: BTreeSet<&str> = builders.map(compose::Service::image).collect();
-        let (mut seen, mut errors) = (BTreeSet::new(), vec![]);
+        let mut seen = BTreeSet::new();
+        let mut errors = vec![];
         for service in services {
             let name = service.image();
             let is_built = built.contains(name);
@@ -93,7 +94,8 @@ impl Pull {
 impl Push {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let application = flags.open_without_contents(host, &self.services).await?;
-        let (mut seen, mut errors) = (BTreeSet::new(), vec![]);
+        let mut seen = BTreeSet::new();
+        let mut errors = vec![];
         for service in selected(&application.project, &self.services, self.include_deps) {
             let Some(build) = service.build.as_ref().filter(|_| service.names_image) else {
                 let name = &service.name;

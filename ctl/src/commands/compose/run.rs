@@ -131,7 +131,8 @@ impl Run {
         if let Some(policy) = self.pull {
             application.set_pull(policy);
         }
-        let (connection, project) = (&application.connection, &application.project);
+        let connection = &application.connection;
+        let project = &application.project;
         let service = select(project, &self.service)?;
         let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let has_terminal = has_terminal && self.tty && !self.no_tty && !self.detach;

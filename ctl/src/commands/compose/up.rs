@@ -73,8 +73,9 @@ pub(super) struct Up {
 }
 
 fn scale(text: &str) -> Result<(String, u64), &'static str> {
-    let pair = text.split_once('=');
-    let pair = pair.and_then(|(service, number)| Some((service.to_owned(), number.parse().ok()?)));
+    let pair = text
+        .split_once('=')
+        .and_then(|(service, number)| Some((service.to_owned(), number.parse().ok()?)));
     pair.ok_or("it must be SERVICE=NUMBER, such as web=3")
 }
 

@@ -45,8 +45,12 @@ pub(super) async fn inherit(
     image: &mut Image,
 ) -> Result<(), Error> {
     let image = image.inspect().await?.unwrap_or_default();
-    let declared = image["Config"]["Volumes"].as_object().into_iter().flatten();
-    let mut declared: BTreeSet<String> = declared.map(|(path, _)| clean_path(path)).collect();
+    let mut declared: BTreeSet<String> = image["Config"]["Volumes"]
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(path, _)| clean_path(path))
+        .collect();
     for source in &spec.volumes_from {
         let key = source.split(':').next().unwrap_or_default();
         for (target, _) in mounts_of(connection, key).await? {

@@ -229,8 +229,10 @@ impl SpecFlags {
         for path in &self.label_file {
             // A label without a value is an empty one.
             let labels = env::file(path, |_| Some(String::new()))?;
-            let pairs = labels.iter().filter_map(|label| label.split_once('='));
-            let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let pairs = labels
+                .iter()
+                .filter_map(|label| label.split_once('='))
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
             container.labels.extend(pairs);
         }
         container.labels.extend(self.label);

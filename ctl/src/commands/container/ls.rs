@@ -122,9 +122,10 @@ impl Ls {
     }
 
     fn selection(&self) -> Result<Selection<'_>, Error> {
-        let count_max = match self.latest {
-            true => Some(1),
-            false => usize::try_from(self.last).ok().filter(|last| *last > 0),
+        let count_max = if self.latest {
+            Some(1)
+        } else {
+            usize::try_from(self.last).ok().filter(|last| *last > 0)
         };
         Ok(Selection::new(&self.list.filters, self.all, count_max)?)
     }
@@ -161,26 +162,27 @@ impl Ls {
     }
 
     fn row(&self, container: &Container, now: Timestamp) -> Row {
-        let cut = |text: &str, len: usize| match text.chars().count() > len && !self.no_trunc {
-            true => format!("{}…", truncate(text, len - 1)),
-            false => text.to_owned(),
+        let cut = |text: &str, len: usize| {
+            if text.chars().count() > len && !self.no_trunc {
+                format!("{}…", truncate(text, len - 1))
+            } else {
+                text.to_owned()
+            }
         };
-        let id = match self.no_trunc {
-            true => container.id.clone(),
-            false => truncate(&container.id, ID_LEN),
-        };
+        let id = if self.no_trunc { container.id.clone() } else { truncate(&container.id, ID_LEN) };
         let image = match container.image.strip_prefix("sha256:") {
             _ if self.no_trunc => container.image.as_str(),
             Some(digits) => digits.get(..ID_LEN).unwrap_or(digits),
             None => without_digest(&container.image),
         };
-        let marked = match container.is_task {
-            true => format!("{} (task)", container.name),
-            false => container.name.clone(),
+        let marked = if container.is_task {
+            format!("{} (task)", container.name)
+        } else {
+            container.name.clone()
         };
         let created = container.created;
-        let mounts = container.mounts.iter().map(|it| cut(it, MOUNT_LEN));
-        let volumes = container.mounts.iter().filter(|it| !it.starts_with('/'));
+        let mounts = container.mounts.iter().map(|mount| cut(mount, MOUNT_LEN));
+        let volumes = container.mounts.iter().filter(|mount| !mount.starts_with('/'));
         let cells = [
             id.into(),
             image.into(),

@@ -162,11 +162,13 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
 
 /// Parses six bytes in hexadecimal notation, separated by colons or hyphens.
 fn mac_address(text: &str) -> Result<String, String> {
-    let bytes = text.split([':', '-']).map(|byte| {
-        let is_byte = byte.len() == 2 && byte.bytes().all(|digit| digit.is_ascii_hexdigit());
-        is_byte.then(|| byte.to_ascii_lowercase())
-    });
-    let bytes: Option<Vec<String>> = bytes.collect();
+    let bytes: Option<Vec<String>> = text
+        .split([':', '-'])
+        .map(|byte| {
+            let is_byte = byte.len() == 2 && byte.bytes().all(|digit| digit.is_ascii_hexdigit());
+            is_byte.then(|| byte.to_ascii_lowercase())
+        })
+        .collect();
     let bytes = bytes.filter(|bytes| bytes.len() == 6);
     let problem = || format!("{text:?} is not a valid MAC address like 92:d0:c6:0a:29:33");
     Ok(bytes.ok_or_else(problem)?.join(":"))
@@ -246,8 +248,8 @@ mod tests {
 
     #[test]
     fn ports_are_published_on_this_node() {
-        let given = spec("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99");
-        let given = given.unwrap();
+        let given =
+            spec("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99").unwrap();
         let port = |target_port, published_port, host_ip: &str, protocol| PublishedPort {
             target_port,
             published_port,

@@ -42,10 +42,8 @@ impl Port {
 
 /// The addresses of all published ports with the ports of the container, or those of one port.
 fn lines(ports: &PortMap, only: Option<&str>) -> Vec<String> {
-    let only = only.map(|port| match port.contains('/') {
-        true => port.to_owned(),
-        false => format!("{port}/tcp"),
-    });
+    let only =
+        only.map(|port| if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") });
     let mut lines = vec![];
     for (port, addresses) in ports {
         if only.as_ref().is_some_and(|only| only != port) {

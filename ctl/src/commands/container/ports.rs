@@ -16,7 +16,8 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
     let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.target_port, port.published_port));
     for port in sorted {
-        let (protocol, target) = (protocol(port), port.target_port);
+        let protocol = protocol(port);
+        let target = port.target_port;
         if port.published_port != 0 && port.published_port != target {
             let addresses = addresses(port.host_ip).into_iter();
             others.extend(
@@ -41,10 +42,7 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
     }
     let ranges = ranges.into_iter().flat_map(|((address, protocol), ranges)| {
         let shown = ranges.into_iter().map(move |(first, last)| {
-            let ports = match first == last {
-                true => first.to_string(),
-                false => format!("{first}-{last}"),
-            };
+            let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
             match address.as_str() {
                 "" => format!("{ports}/{protocol}"),
                 address => format!("{address}:{ports}->{ports}/{protocol}"),

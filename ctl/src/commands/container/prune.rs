@@ -30,8 +30,7 @@ impl Prune {
         }
         let mut containers = self.node.connect(host).await?.local_containers()?;
         let filters = self.flags.texts();
-        let pruned = containers.prune(PruneRequest { filters }).await?;
-        let pruned = pruned.into_inner();
+        let pruned = containers.prune(PruneRequest { filters }).await?.into_inner();
         print_deleted("Containers", &pruned.ids)?;
         print_reclaimed(pruned.reclaimed_bytes)
     }

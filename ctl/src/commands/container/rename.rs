@@ -22,7 +22,8 @@ pub(crate) struct Rename {
 
 impl Rename {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (connection, key) = (host.connect().await?, self.container);
+        let connection = host.connect().await?;
+        let key = self.container;
         let request = RenameRequest { key: key.clone(), name: self.name };
         if let Err(status) = connection.local_containers()?.rename(request).await {
             let failed = Otherwise::Fail.perform(&connection, &key, status.into());

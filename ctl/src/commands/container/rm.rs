@@ -29,10 +29,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let otherwise = match self.force {
-            true => Otherwise::Skip,
-            false => Otherwise::Fail,
-        };
+        let otherwise = if self.force { Otherwise::Skip } else { Otherwise::Fail };
         let connection = host.connect().await?;
         each(&connection, self.containers, otherwise, async |mut local, key| {
             let request = RemoveRequest {

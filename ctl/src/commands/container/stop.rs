@@ -57,7 +57,8 @@ impl StopFlags {
 
 impl Stop {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (connection, flags) = (host.connect().await?, self.flags);
+        let connection = host.connect().await?;
+        let flags = self.flags;
         let signal = flags.signal.as_deref().map(signal).transpose()?;
         let otherwise = Otherwise::StopTask(signal, flags.timeout);
         each(&connection, self.containers, otherwise, async |mut local, key| {
@@ -74,7 +75,8 @@ impl Stop {
 
 impl Restart {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (connection, flags) = (host.connect().await?, self.flags);
+        let connection = host.connect().await?;
+        let flags = self.flags;
         each(&connection, self.containers, Otherwise::Fail, async |mut local, key| {
             let request = RestartRequest {
                 key,

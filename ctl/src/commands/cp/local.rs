@@ -15,9 +15,10 @@ const LINKS_MAX: usize = 40;
 
 /// The path of the source of a copy, which ends with its name.
 pub(super) fn name(path: &Path) -> Result<String, Error> {
-    let path = match path.ends_with("..") {
-        true => path.canonicalize().unwrap_or_else(|_| path.to_owned()),
-        false => path.to_owned(),
+    let path = if path.ends_with("..") {
+        path.canonicalize().unwrap_or_else(|_| path.to_owned())
+    } else {
+        path.to_owned()
     };
     path.into_os_string().into_string().map_err(|path| {
         let problem = "the name is not valid UTF-8: copy the content of its directory with /.";
@@ -27,11 +28,12 @@ pub(super) fn name(path: &Path) -> Result<String, Error> {
 
 /// Opens the source of a copy.
 pub(super) fn open(path: &Path, follow_link: bool) -> Result<Node, Error> {
-    let node = match follow_link {
-        false => Node::at(CWD, path),
-        true => openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+    let node = if follow_link {
+        openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
             .map_err(Into::into)
-            .and_then(Node::new),
+            .and_then(Node::new)
+    } else {
+        Node::at(CWD, path)
     };
     node.map_err(|source| Error::File { path: path.to_owned(), source })
 }

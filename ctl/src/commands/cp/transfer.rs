@@ -101,10 +101,8 @@ impl Sink {
             }
             Self::Local { directory, keep_owners } => {
                 let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-                let root = openat(CWD, &directory, flags, Mode::empty());
-                let root = root.map_err(|errno| Error::File {
-                    path: directory.clone(),
-                    source: errno.into(),
+                let root = openat(CWD, &directory, flags, Mode::empty()).map_err(|errno| {
+                    Error::File { path: directory.clone(), source: errno.into() }
                 })?;
                 let owners = keep_owners.then(Ids::default);
                 let tree = Tree::at(root, &directory, ARCHIVE, owners, Replaced::Kept);

@@ -20,7 +20,8 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 
 pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
-    let (mut control, name) = (connection.control(), &action.name);
+    let mut control = connection.control();
+    let name = &action.name;
     let plan = match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
@@ -57,7 +58,8 @@ pub(super) async fn apply(
     action: &Action,
     data: Vec<u8>,
 ) -> Result<(), Error> {
-    let (mut control, name) = (connection.control(), &action.name);
+    let mut control = connection.control();
+    let name = &action.name;
     let spec = ContentSpec { name: name.clone(), ..ContentSpec::default() };
     match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
@@ -139,11 +141,12 @@ fn described(kind: &str, name: &str, field: &str, old: Option<String>, new: Stri
 }
 
 fn promotion(service: &Service) -> Result<ChangePlan, Error> {
-    let (name, steps) = (&service.spec.name, service.spec.update_steps());
-    let next = service.promoted(false, Timestamp::now()).and_then(|it| it.trial);
-    let next = next.ok_or_else(|| {
-        Error::Failed(format!("service {name} has not reached a step of a trial"))
-    })?;
+    let name = &service.spec.name;
+    let steps = service.spec.update_steps();
+    let next =
+        service.promoted(false, Timestamp::now()).and_then(|promoted| promoted.trial).ok_or_else(
+            || Error::Failed(format!("service {name} has not reached a step of a trial")),
+        )?;
     let passed = usize::from(next.passed_steps);
     let new = steps.get(passed).map_or("passed; all other tasks are updated".to_owned(), |step| {
         format!(
@@ -161,7 +164,7 @@ async fn first_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
-    if Id::get(connection, name).await.is_ok_and(|it| it.spec.name == name) {
+    if Id::get(connection, name).await.is_ok_and(|content| content.spec.name == name) {
         return Err(Error::Failed(format!("{} {name} already exists", Id::COMMAND)));
     }
     Ok(described(Id::COMMAND, name, "Version", None, "1".to_owned()))

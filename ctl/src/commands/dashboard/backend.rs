@@ -64,7 +64,7 @@ impl Client {
     ) -> Feed<T> {
         let items = response
             .into_inner()
-            .map(move |it| it.map(item).map_err(|it| Error::from(it).to_string()));
+            .map(move |message| message.map(item).map_err(|error| Error::from(error).to_string()));
         items.take_until(self.streams.borrow().token().clone().cancelled_owned()).boxed_local()
     }
 }
@@ -94,12 +94,12 @@ impl Backend for Client {
             };
             self.is_broken.set(false);
             self.is_manager.set(response.is_some());
-            let age = response
-                .as_ref()
-                .and_then(|it| it.metadata().get(proto::AGE_KEY)?.to_str().ok()?.parse().ok());
+            let age = response.as_ref().and_then(|response| {
+                response.metadata().get(proto::AGE_KEY)?.to_str().ok()?.parse().ok()
+            });
             Ok(Pulse {
-                version: response.map_or(0, |it| it.get_ref().state_version),
-                warning: age.map(|it| stale::warning(Duration::from_millis(it))),
+                version: response.map_or(0, |response| response.get_ref().state_version),
+                warning: age.map(|age| stale::warning(Duration::from_millis(age))),
             })
         })
     }
@@ -161,7 +161,7 @@ impl Backend for Client {
                 containers: vec![],
                 interval: period.as_nanos().try_into().unwrap_or(u64::MAX),
             };
-            Ok(self.feed(client.watch_statistics(request).await?, |it| it))
+            Ok(self.feed(client.watch_statistics(request).await?, |batch| batch))
         })
     }
 
@@ -171,11 +171,11 @@ impl Backend for Client {
             Ok(match source {
                 LogSource::Services(keys) => self.feed(
                     connection.control().service_logs(ServiceLogsRequest { keys, options }).await?,
-                    |it| it.lines,
+                    |batch| batch.lines,
                 ),
                 LogSource::Container(key) => self.feed(
                     connection.container(&key)?.read_logs(ReadLogsRequest { options }).await?,
-                    |it| it.lines,
+                    |batch| batch.lines,
                 ),
             })
         })
@@ -187,20 +187,16 @@ impl Backend for Client {
                 since: Timestamp::now().0.saturating_sub(DAY_NANOS),
                 ..WatchRequest::default()
             };
-            let batches = match is_audit {
-                true => {
-                    connection
-                        .events()
-                        .watch_audit(WatchRequest {
-                            filters: vec!["type=audit".to_owned()],
-                            ..request
-                        })
-                        .await?
-                }
-                false => connection.events().watch(request).await?,
+            let batches = if is_audit {
+                connection
+                    .events()
+                    .watch_audit(WatchRequest { filters: vec!["type=audit".to_owned()], ..request })
+                    .await?
+            } else {
+                connection.events().watch(request).await?
             };
             Ok(self.feed(batches, |batch| {
-                batch.events.iter().filter_map(|it| decode_event(it).ok()).collect()
+                batch.events.iter().filter_map(|event| decode_event(event).ok()).collect()
             }))
         })
     }

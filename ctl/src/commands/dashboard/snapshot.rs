@@ -35,7 +35,7 @@ pub(super) async fn read(
         if !is_manager {
             findings.extend(status.ignored_settings.into_iter().map(Into::into));
         }
-        let findings = findings.into_iter().map(|it| ("swarmd".to_owned(), it));
+        let findings = findings.into_iter().map(|finding| ("swarmd".to_owned(), finding));
         swarm.findings.extend(findings);
     }
     if is_manager {
@@ -55,10 +55,12 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
         SecretId::list(connection, vec![]),
         ConfigId::list(connection, vec![]),
     )?;
-    (swarm.secrets, swarm.configs, swarm.proxies) = (secrets, configs, route::addresses(&routes));
+    swarm.secrets = secrets;
+    swarm.configs = configs;
+    swarm.proxies = route::addresses(&routes);
     swarm.tasks =
         tasks.into_inner().tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?;
-    for view in networks.into_inner().networks.into_iter().filter(|it| !it.predefined) {
+    for view in networks.into_inner().networks.into_iter().filter(|network| !network.predefined) {
         swarm.networks.push(view.network.unwrap_or_default().try_into()?);
     }
     for view in services.into_inner().services {
@@ -68,7 +70,7 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
     for view in nodes.into_inner().nodes {
         let node = Node::try_from(view.node.unwrap_or_default())?;
         reached.push((node.clone(), view.leader || view.reachable));
-        let has_proxy = routes.proxies.iter().any(|it| it.addr == node.status.addr);
+        let has_proxy = routes.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
         swarm.nodes.insert(node.id, NodeView { node, is_leader: view.leader, has_proxy });
     }
     swarm
@@ -85,10 +87,11 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
 }
 
 async fn service(connection: &Connection, view: wire::ServiceView) -> Result<ServiceView, Error> {
-    let (service, mut updated) = (Service::try_from(view.service.unwrap_or_default())?, 0);
+    let service = Service::try_from(view.service.unwrap_or_default())?;
+    let mut updated = 0;
     // It may just have been removed.
-    if service.update_status.as_ref().is_some_and(|it| {
-        !matches!(it.state, UpdateState::Completed | UpdateState::RollbackCompleted)
+    if service.update_status.as_ref().is_some_and(|status| {
+        !matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
     }) && let Ok(watch) = connection
         .control()
         .watch_service(WatchServiceRequest { key: service.id.to_string() })
@@ -98,7 +101,7 @@ async fn service(connection: &Connection, view: wire::ServiceView) -> Result<Ser
         updated = progress
             .tasks
             .iter()
-            .filter(|it| it.current && it.state == TaskState::Running as u32)
+            .filter(|task| task.current && task.state == TaskState::Running as u32)
             .count() as u64;
     }
     let job = view.job.map(|runs| Job {

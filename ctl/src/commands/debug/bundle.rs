@@ -47,8 +47,7 @@ impl Bundle {
 
 async fn collect(connection: &Connection) -> Result<Value, Error> {
     let (topics, info) = super::fetch(connection).await?;
-    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-    let status = status.into_inner();
+    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?.into_inner();
     let problems = status.problems.iter().chain(&status.ignored_settings);
     // A bundle of a swarm without a leader is especially useful.
     let cluster = match status.state() {
@@ -66,7 +65,7 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
             "Address": status.advertise_addr,
             "Managers": status.managers,
             "CertificateExpiry": Timestamp(status.certificate_expiry).to_string(),
-            "Problems": problems.map(|it| format!("{}: {}", it.check, it.problem)).collect::<Vec<_>>(),
+            "Problems": problems.map(|finding| format!("{}: {}", finding.check, finding.problem)).collect::<Vec<_>>(),
         },
         "Daemon": topics,
         "Cluster": cluster.unwrap_or_else(|error| json!({ "Error": error.to_string() })),
@@ -88,8 +87,7 @@ async fn cluster(connection: &Connection) -> Result<Value, Error> {
         let counts = (view.running_tasks, view.desired_tasks);
         Ok(service(&view.service.unwrap_or_default().try_into()?, counts))
     });
-    let tasks = tasks.into_inner().tasks.into_iter();
-    let tasks = tasks.map(|it| Ok(task(&it.try_into()?)));
+    let tasks = tasks.into_inner().tasks.into_iter().map(|listed| Ok(task(&listed.try_into()?)));
     Ok(json!({
         "Nodes": nodes.collect::<Result<Vec<_>, Error>>()?,
         "Services": services.collect::<Result<Vec<_>, Error>>()?,
@@ -108,9 +106,9 @@ fn node(node: &Node, is_reachable: bool) -> Value {
         "Message": node.status.message,
         "Address": node.status.addr,
         "IsReachableManager": is_reachable,
-        "Version": description.map(|it| &it.engine_version),
-        "MemoryBytes": description.map(|it| it.resources.memory_bytes),
-        "NanoCPUs": description.map(|it| it.resources.nano_cpus),
+        "Version": description.map(|description| &description.engine_version),
+        "MemoryBytes": description.map(|description| description.resources.memory_bytes),
+        "NanoCPUs": description.map(|description| description.resources.nano_cpus),
     })
 }
 
@@ -128,8 +126,8 @@ fn service(service: &Service, (running, desired): (u64, u64)) -> Value {
         "RestartPolicy": spec.task.restart_policy,
         "Constraints": spec.task.placement.constraints,
         "UpdateConfig": spec.update_config,
-        "UpdateState": update.map(|it| it.state),
-        "UpdateMessage": update.map(|it| &it.message),
+        "UpdateState": update.map(|status| status.state),
+        "UpdateMessage": update.map(|status| &status.message),
         "Ports": service.endpoint.ports,
         "VirtualIPs": service.endpoint.virtual_ips,
     })

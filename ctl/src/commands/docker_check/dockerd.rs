@@ -29,8 +29,9 @@ pub(super) async fn read(socket: &Path) -> Result<Objects, Error> {
         Error::Failed(format!("GET {path} on {}: {problem}", socket.display()))
     };
     let fetch = async |path: &str| {
-        let response = tokio::time::timeout(TIMEOUT, get(socket, path)).await;
-        let response = response.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let response = tokio::time::timeout(TIMEOUT, get(socket, path))
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         response.map_err(|error| failed(path, &error))
     };
     let list = async |path: &str| match fetch(path).await? {

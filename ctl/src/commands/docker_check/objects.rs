@@ -28,16 +28,18 @@ struct Checked {
 }
 
 pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
-    let networks = objects.networks.iter();
-    let networks = networks.filter(|it| it["Ingress"] != true && !PREDEFINED.contains(&name(it)));
-    let services = objects.services.iter().map(|it| &it["Spec"]);
-    let specs: Vec<_> = (networks.map(|it| ("network", it, json!({"Network": it}))))
-        .chain(services.map(|it| ("service", it, json!({"Service": it}))))
+    let networks = objects
+        .networks
+        .iter()
+        .filter(|network| network["Ingress"] != true && !PREDEFINED.contains(&name(network)));
+    let services = objects.services.iter().map(|service| &service["Spec"]);
+    let specs: Vec<_> = (networks.map(|network| ("network", network, json!({"Network": network}))))
+        .chain(services.map(|service| ("service", service, json!({"Service": service}))))
         .collect();
-    let results = run_swarmd(specs.iter().map(|it| &it.2).collect()).await;
-    let results = results.map_err(|error| {
-        Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
-    })?;
+    let results =
+        run_swarmd(specs.iter().map(|spec| &spec.2).collect()).await.map_err(|error| {
+            Error::Failed(format!("failed to run swarmd, which must be next to swarmctl: {error}"))
+        })?;
     let mut findings = vec![];
     for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
         let result = match checked.refused {
@@ -47,7 +49,7 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
         };
         findings.push((spec, Finding::new(kind, name(spec), result)));
     }
-    for spec in objects.secrets.iter().map(|it| &it["Spec"]) {
+    for spec in objects.secrets.iter().map(|secret| &secret["Spec"]) {
         let details = match spec["Driver"]["Name"].as_str() {
             Some(driver) => {
                 format!("its driver is a program here: swarmd --secret-driver {driver}=PROGRAM")
@@ -57,18 +59,19 @@ pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
         let result = (Verdict::Different, details);
         findings.push((spec, Finding::new("secret", name(spec), result)));
     }
-    for spec in objects.configs.iter().map(|it| &it["Spec"]) {
-        let result = match spec["Templating"]["Name"].is_string() {
-            true => (
+    for spec in objects.configs.iter().map(|config| &config["Spec"]) {
+        let result = if spec["Templating"]["Name"].is_string() {
+            (
                 Verdict::Different,
                 "its template can only contain placeholders, without conditions".to_owned(),
-            ),
-            false => (Verdict::Same, String::new()),
+            )
+        } else {
+            (Verdict::Same, String::new())
         };
         findings.push((spec, Finding::new("config", name(spec), result)));
     }
     let stacks = stacks(&findings);
-    Ok(findings.into_iter().map(|it| it.1).chain(stacks).collect())
+    Ok(findings.into_iter().map(|finding| finding.1).chain(stacks).collect())
 }
 
 fn name(spec: &Value) -> &str {
@@ -84,11 +87,12 @@ fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
         }
     }
     let stacks = stacks.into_iter().map(|(stack, members)| {
-        let worst = members.iter().map(|it| it.verdict).max();
-        let worst = worst.unwrap_or(Verdict::Same);
-        let causes = members.iter();
-        let causes = causes.filter(|it| it.verdict == worst && worst != Verdict::Same);
-        let causes: Vec<_> = causes.map(|it| format!("{} {}", it.kind, it.name)).collect();
+        let worst = members.iter().map(|member| member.verdict).max().unwrap_or(Verdict::Same);
+        let causes: Vec<_> = members
+            .iter()
+            .filter(|member| member.verdict == worst && worst != Verdict::Same)
+            .map(|member| format!("{} {}", member.kind, member.name))
+            .collect();
         Finding::new("stack", stack, (worst, causes.join(", ")))
     });
     stacks.collect()
@@ -105,8 +109,9 @@ async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<Checked>> {
         input.write_all(&serde_json::to_vec(&objects)?).await?;
     }
     let output = child.wait_with_output().await?;
-    match output.status.success() {
-        true => Ok(serde_json::from_slice(&output.stdout)?),
-        false => Err(io::Error::other(output.status.to_string())),
+    if output.status.success() {
+        Ok(serde_json::from_slice(&output.stdout)?)
+    } else {
+        Err(io::Error::other(output.status.to_string()))
     }
 }

@@ -17,8 +17,8 @@ pub(super) fn check_file(path: &Path) -> Result<Vec<Finding>, Error> {
 
 fn check(file: impl std::io::Read) -> std::io::Result<Vec<Finding>> {
     let settings = daemon_json::read(file)?;
-    let findings = settings.iter();
-    let findings = findings
+    let findings = settings
+        .iter()
         .map(|(name, value)| Finding::new("setting", name, setting(name, value, &settings)));
     Ok(findings.collect())
 }
@@ -38,8 +38,8 @@ fn setting(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, Str
 /// The driver and its options are only valid together.
 fn log(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, String) {
     let is_driver = name == "log-driver";
-    let options = all.get("log-opts").and_then(Value::as_object);
-    let options = options.filter(|_| !is_driver).into_iter().flatten();
+    let options =
+        all.get("log-opts").and_then(Value::as_object).filter(|_| !is_driver).into_iter().flatten();
     let driver = LogDriver {
         name: all.get("log-driver").map_or("json-file".to_owned(), plain),
         options: options.map(|(key, value)| (key.clone(), plain(value))).collect(),
@@ -56,10 +56,7 @@ fn command(option: &str, value: &Value) -> String {
     let values = daemon_json::values(value).into_iter();
     let words: Vec<String> =
         values.flat_map(|value| [Some(option.to_owned()), value]).flatten().collect();
-    match words.is_empty() {
-        true => String::new(),
-        false => format!("swarmd {}", words.join(" ")),
-    }
+    if words.is_empty() { String::new() } else { format!("swarmd {}", words.join(" ")) }
 }
 
 #[cfg(test)]

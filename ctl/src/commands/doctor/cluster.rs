@@ -35,14 +35,18 @@ pub(crate) async fn of_store(
 ) -> Result<Vec<OfNode>, Error> {
     let lost = nodes
         .iter()
-        .filter(|(it, _)| matches!(it.status.state, NodeState::Down | NodeState::Disconnected));
-    let lost = lost.map(|(node, _)| {
-        let problem = format!("the node is {}: {}", node.status.state, node.status.message);
-        (
-            node.hostname(),
-            Finding::error("node", problem.trim_end_matches(": "), remedy(Some(node.status.state))),
-        )
-    });
+        .filter(|(node, _)| matches!(node.status.state, NodeState::Down | NodeState::Disconnected))
+        .map(|(node, _)| {
+            let problem = format!("the node is {}: {}", node.status.state, node.status.message);
+            (
+                node.hostname(),
+                Finding::error(
+                    "node",
+                    problem.trim_end_matches(": "),
+                    remedy(Some(node.status.state)),
+                ),
+            )
+        });
     Ok(lost
         .chain(findings(&[], nodes))
         .chain(of_work(connection, nodes, Some(tasks), routes).await?)
@@ -52,12 +56,13 @@ pub(crate) async fn of_store(
 /// The problems that [`of_store`] lacks: those of machines, their connections, and DNS.
 pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<OfNode>, Error> {
     let (mut checks, nodes) = verify(connection).await?;
-    checks.retain(|it| it.problem.is_empty());
-    let (mut found, stored) = (findings(&checks, &nodes), findings(&[], &nodes));
-    found.retain(|it| !stored.contains(it));
+    checks.retain(|check| check.problem.is_empty());
+    let mut found = findings(&checks, &nodes);
+    let stored = findings(&[], &nodes);
+    found.retain(|finding| !stored.contains(finding));
     let of_routes =
         super::routes::findings(&route::list(connection, true).await?, Timestamp::now());
-    found.extend(of_routes.into_iter().filter(|(_, it)| it.check == "dns"));
+    found.extend(of_routes.into_iter().filter(|(_, finding)| finding.check == "dns"));
     Ok(found)
 }
 
@@ -77,8 +82,14 @@ async fn of_work(
 async fn verify(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
     let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
     let mut control = connection.control();
-    let checks = control.verify_networks(request).await?.into_inner().nodes;
-    let checks = checks.into_iter().map(NodeCheck::try_from).collect::<Result<_, _>>()?;
+    let checks = control
+        .verify_networks(request)
+        .await?
+        .into_inner()
+        .nodes
+        .into_iter()
+        .map(NodeCheck::try_from)
+        .collect::<Result<_, _>>()?;
     let mut nodes = vec![];
     for view in control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes {
         nodes.push((Node::try_from(view.node.unwrap_or_default())?, view.leader || view.reachable));

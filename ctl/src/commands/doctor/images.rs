@@ -25,7 +25,8 @@ fn few_copies(
 ) -> Option<Finding> {
     let image = service.spec.task.image_without_registry()?;
     let holders = all.get(image.digest()?)?;
-    let (tag, name) = (image.clone().without_digest(), &service.spec.name);
+    let tag = image.clone().without_digest();
+    let name = &service.spec.name;
     let available: Vec<&Node> = holders.available().collect();
     match available[..] {
         [] if holders.0.is_empty() => None,
@@ -80,7 +81,8 @@ mod tests {
                 .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
             node
         };
-        let (ready, down) = (NodeState::Ready, NodeState::Down);
+        let ready = NodeState::Ready;
+        let down = NodeState::Down;
         for (nodes, expected) in [
             (vec![holder(1, ready)], None),
             (vec![holder(1, ready), holder(2, ready)], None),

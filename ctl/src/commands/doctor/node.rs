@@ -12,7 +12,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     // A machine can be checked before it joins a swarm, and its disk is checked with the machine.
-    let is_shown = |it: &Finding| it.check != "disk" && status.state() != State::Inactive;
+    let is_shown = |finding: &Finding| finding.check != "disk" && status.state() != State::Inactive;
     let problems = status.problems.iter().cloned().map(Finding::from);
     let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
     let version = this_process::version();
@@ -32,7 +32,7 @@ pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Find
     // A load balancer or NAT need not serve the machine behind it.
     let is_own =
         |address: &str| address == status.advertise_addr && status.state() == State::Active;
-    for address in status.managers.iter().filter(|it| !is_own(it)) {
+    for address in status.managers.iter().filter(|manager| !is_own(manager)) {
         let connecting = TcpStream::connect(address);
         let problem = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(_)) => continue,

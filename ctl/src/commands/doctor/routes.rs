@@ -21,7 +21,7 @@ pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<OfNode> {
         findings.extend(
             dns.into_iter()
                 .chain(certificate(status, now))
-                .map(|it| (status.route.host.clone(), it)),
+                .map(|finding| (status.route.host.clone(), finding)),
         );
     }
     findings
@@ -40,25 +40,23 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
         );
         return vec![(first.route.host.clone(), finding)];
     }
-    let failing = list.proxies.iter().filter(|it| it.is_down || !it.problem.is_empty());
+    let failing = list.proxies.iter().filter(|proxy| proxy.is_down || !proxy.problem.is_empty());
     let findings = failing.map(|proxy| {
-        let finding = match proxy.is_down {
-            true => Finding::warning("routes", "the node has a proxy, but is down", "remove its address from DNS until it returns"),
-            false => Finding::error(
+        let finding = if proxy.is_down { Finding::warning("routes", "the node has a proxy, but is down", "remove its address from DNS until it returns") } else { Finding::error(
                 "routes",
                 format!("the proxy cannot serve: {}", proxy.problem),
                 "repair this on the node, or use `swarmctl update --route-ports` or --route-constraint",
-            ),
-        };
+            ) };
         (proxy.hostname.clone(), finding)
     });
     findings.collect()
 }
 
 fn certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
-    let has_problem = match status.not_after.is_set() {
-        true => status.late_at() <= now,
-        false => !status.certificate_problem.is_empty(),
+    let has_problem = if status.not_after.is_set() {
+        status.late_at() <= now
+    } else {
+        !status.certificate_problem.is_empty()
     };
     let remedy = match &status.route.tls {
         Tls::Secret(name) => format!("store a new one with `swarmctl secret update {name} FILE`"),
@@ -100,7 +98,11 @@ mod tests {
                 dns_problem: String::new(),
             };
             assert_eq!(route::certificate(&status, day(today)), text);
-            assert_eq!(certificate(&status, day(today)).map(|it| it.is_error), is_error, "{text}");
+            assert_eq!(
+                certificate(&status, day(today)).map(|finding| finding.is_error),
+                is_error,
+                "{text}"
+            );
         }
     }
 }

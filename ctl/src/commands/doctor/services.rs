@@ -23,7 +23,9 @@ pub(super) async fn check(
 ) -> Result<Vec<OfNode>, Error> {
     let mut control = connection.control();
     let list = control.list_services(ListServicesRequest::default()).await?;
-    let (mut findings, mut services, mut users) = (vec![], vec![], vec![]);
+    let mut findings = vec![];
+    let mut services = vec![];
+    let mut users = vec![];
     for view in list.into_inner().services {
         let service = Service::try_from(view.service.unwrap_or_default())?;
         let counts = [view.running_tasks, view.desired_tasks];
@@ -35,8 +37,11 @@ pub(super) async fn check(
             }
             None => None,
         };
-        let own = of_tasks.into_iter().chain(paused_update(&service));
-        let own = own.chain(scaling_problem(&service)).chain(ignored_share(&service, nodes));
+        let own = of_tasks
+            .into_iter()
+            .chain(paused_update(&service))
+            .chain(scaling_problem(&service))
+            .chain(ignored_share(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
             && let Some(tasks) = tasks(&mut control, &service, known).await?
@@ -62,7 +67,9 @@ async fn tasks(
     known: Option<&[Task]>,
 ) -> Result<Option<Vec<Task>>, Error> {
     if let Some(all) = known {
-        return Ok(Some(all.iter().filter(|it| it.service_id == service.id).cloned().collect()));
+        return Ok(Some(
+            all.iter().filter(|task| task.service_id == service.id).cloned().collect(),
+        ));
     }
     let request =
         ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
@@ -120,7 +127,8 @@ fn empty_slots(tasks: &[Task]) -> Vec<Vec<&Task>> {
 }
 
 fn paused_update(service: &Service) -> Option<Finding> {
-    let (name, status) = (&service.spec.name, service.update_status.as_ref()?);
+    let name = &service.spec.name;
+    let status = service.update_status.as_ref()?;
     let (what, command) = match status.state {
         UpdateState::Paused => ("update", format!("rollback {name}")),
         UpdateState::RollbackPaused => ("rollback", format!("rollback --to NUMBER {name}")),
@@ -137,7 +145,7 @@ fn paused_update(service: &Service) -> Option<Finding> {
 }
 
 fn scaling_problem(service: &Service) -> Option<Finding> {
-    let scaling = service.scaling.as_ref().filter(|it| !it.problem.is_empty())?;
+    let scaling = service.scaling.as_ref().filter(|scaling| !scaling.problem.is_empty())?;
     let remedy = format!(
         "see `swarmctl node ls`, or change the limits with `swarmctl service update --autoscale OPTIONS {}`",
         service.spec.name
@@ -150,7 +158,7 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     service.open_trial()?;
     let node = nodes
         .iter()
-        .find(|it| it.status.state == NodeState::Ready && !supports(it, RELEASE_LEVEL))?;
+        .find(|node| node.status.state == NodeState::Ready && !supports(node, RELEASE_LEVEL))?;
     let problem = format!("node {} ignores the share of the new tasks", node.hostname());
     let remedy = format!("upgrade it, or run `swarmctl service rollback {}`", service.spec.name);
     Some(Finding::error("update", problem, remedy))
@@ -195,8 +203,10 @@ mod tests {
             let mut tasks = vec![];
             for (number, (slot, state, err)) in (1_u64..).zip(states) {
                 let mut task = task(number.into());
-                (task.slot, task.meta.created_at) = (slot, Timestamp(number));
-                (task.status.state, task.status.err) = (state, err.to_owned());
+                task.slot = slot;
+                task.meta.created_at = Timestamp(number);
+                task.status.state = state;
+                task.status.err = err.to_owned();
                 tasks.push(task);
             }
             let found = missing_tasks(&service(1), [1, 2], &tasks);

@@ -57,7 +57,8 @@ fn unreachable(
 ) -> Option<Finding> {
     let name = &volume.name;
     let user = users.iter().find(|user| user.lacks(volume, nodes))?;
-    let (service, state) = (&user.service.spec.name, node.status.state);
+    let service = &user.service.spec.name;
+    let state = node.status.state;
     let problem = format!("volume {name} of service {service} is on this node, which is {state}");
     let remedy = format!(
         "start the node, or restore a backup with `swarmctl volume import --node NODE --replace {name} FILE`"
@@ -111,7 +112,8 @@ impl User {
         let is_of_all = mounts(&self.service).any(|mount| mount.source == volume);
         let is_replaced = tasks().any(is_served) && (!is_of_all || tasks().all(is_served));
         // Another import would not help a task that does not use the last one.
-        let is_import = |it: &NodeVolume| it.name == volume && it.imported_at > lost.imported_at;
+        let is_import =
+            |copy: &NodeVolume| copy.name == volume && copy.imported_at > lost.imported_at;
         let has_free_import = |node: &Node| {
             own_volumes(node).any(is_import) && !tasks().any(|task| uses(task, node, volume))
         };
@@ -166,14 +168,16 @@ mod tests {
         let mut service = service(1);
         Arc::make_mut(&mut service.spec.task).container.mounts =
             vec![Mount { kind: MountKind::Volume, source: source.to_owned(), ..Mount::default() }];
-        let tasks = (1_u64..).zip(placed).map(|(slot, on)| Task {
-            slot,
-            node_id: on.map(NodeId::from_number),
-            spec: Arc::clone(&service.spec.task),
-            desired_state: TaskState::Running,
-            ..task(slot.into())
-        });
-        let tasks = tasks.collect();
+        let tasks = (1_u64..)
+            .zip(placed)
+            .map(|(slot, on)| Task {
+                slot,
+                node_id: on.map(NodeId::from_number),
+                spec: Arc::clone(&service.spec.task),
+                desired_state: TaskState::Running,
+                ..task(slot.into())
+            })
+            .collect();
         User { service, tasks }
     }
 

@@ -34,8 +34,11 @@ impl PlatformFlag {
             return Ok(());
         };
         let image = Box::pin(inspect::find(connection, key.to_owned())).await?;
-        let parts = ["Os", "Architecture", "Variant"].map(|name| image[name].as_str());
-        let parts: Vec<&str> = parts.into_iter().flatten().collect();
+        let parts: Vec<&str> = ["Os", "Architecture", "Variant"]
+            .map(|name| image[name].as_str())
+            .into_iter()
+            .flatten()
+            .collect();
         let actual = parts.join("/");
         if matches(wanted, &actual) {
             return Ok(());

@@ -41,19 +41,19 @@ impl Prune {
         }
         let mut images = self.node.connect(host).await?.images()?;
         let mut request = PruneImagesRequest { all, ids: vec![] };
-        let others = self.flags.filters.iter();
-        let others = others.filter(|filter| !filter.is("dangling"));
-        let others: Vec<Filter> = others.cloned().collect();
+        let others: Vec<Filter> =
+            self.flags.filters.iter().filter(|filter| !filter.is("dangling")).cloned().collect();
         if !others.is_empty() {
             let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
             let filters = Filters::new(&others, prune::KEYS)?;
             filter::retain(&mut list, &prune::Selection::new(filters, Timestamp::now())?)?;
             request.ids = list.into_iter().map(|image| image.id).collect();
         }
-        let pruned = match others.is_empty() || !request.ids.is_empty() {
-            true => images.prune(request).await?.into_inner(),
+        let pruned = if others.is_empty() || !request.ids.is_empty() {
+            images.prune(request).await?.into_inner()
+        } else {
             // Without IDs, the request would select all images.
-            false => PruneImagesResponse::default(),
+            PruneImagesResponse::default()
         };
         for name in pruned.untagged {
             output::line(format!("Untagged: {name}"))?;

@@ -77,8 +77,8 @@ impl Pull {
 
 /// The user's credentials for the registry of an image, as the daemon reads them.
 pub(crate) fn user_credentials(image: &Reference) -> Vec<u8> {
-    let credentials = credentials::credentials(image.domain());
-    let credentials = credentials.map(|it| credentials::json(&it));
+    let credentials =
+        credentials::credentials(image.domain()).map(|found| credentials::json(&found));
     credentials.unwrap_or_default()
 }
 

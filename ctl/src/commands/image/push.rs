@@ -63,8 +63,11 @@ impl Push {
             return Err(Error::Usage(message.to_owned()));
         }
         let list = images.list(ListImagesRequest {}).await?.into_inner().images;
-        let names = list.iter().flat_map(|image| &image.names);
-        let mut names: Vec<Reference> = names.filter_map(|name| name.parse().ok()).collect();
+        let mut names: Vec<Reference> = list
+            .iter()
+            .flat_map(|image| &image.names)
+            .filter_map(|name| name.parse().ok())
+            .collect();
         names.retain(|name| name.is_same_repository(&image));
         if names.is_empty() {
             return Err(Error::Usage(format!("No such image: {image}")));

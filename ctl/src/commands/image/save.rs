@@ -36,6 +36,6 @@ impl Save {
         let mut images = connection.images()?;
         let request = SaveRequest { keys: self.images };
         let mut chunks = images.save(request).await?.into_inner();
-        output.write(async || Ok(chunks.message().await?.map(|it| it.chunk))).await
+        output.write(async || Ok(chunks.message().await?.map(|message| message.chunk))).await
     }
 }

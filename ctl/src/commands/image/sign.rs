@@ -36,9 +36,9 @@ impl Sign {
         let key = signing_keys::private(&self.key)?;
         let mut images = host.connect().await?.images()?;
         let list = images.list(ListImagesRequest {}).await?.into_inner().images;
-        let named = list.iter().find(|it| it.names.contains(&image.to_string()));
+        let named = list.iter().find(|listed| listed.names.contains(&image.to_string()));
         // Services are pinned to the first digest.
-        let first = named.and_then(|it| it.digests.first()).map(String::as_str);
+        let first = named.and_then(|listed| listed.digests.first()).map(String::as_str);
         let Some(digest) = image.digest().or(first) else {
             return Err(Error::Failed(format!("No such image: {image}")));
         };

@@ -46,7 +46,9 @@ impl Verify {
             credentials: user_credentials(&image),
         };
         let verified = connection.images()?.verify(request).await?.into_inner();
-        let (name, digest, key) = (image.without_digest(), verified.digest, verified.key_id);
+        let name = image.without_digest();
+        let digest = verified.digest;
+        let key = verified.key_id;
         output::line(format!("{name}@{digest} is signed by key {key}"))?;
         Ok(())
     }
@@ -54,14 +56,14 @@ impl Verify {
 
 /// The keys that the swarm trusts for an image.
 async fn trusted_keys(connection: &Connection, image: &str) -> Result<Vec<String>, Error> {
-    let cluster = connection.control().get_cluster(GetClusterRequest {}).await;
-    let cluster = cluster.map_err(|status| {
-        let reason = Error::from(status);
-        Error::Failed(format!(
-            "use --key FILE, because the trusted keys are not available: {reason}"
-        ))
-    })?;
-    let spec = cluster.into_inner().cluster.and_then(|it| it.spec);
+    let cluster =
+        connection.control().get_cluster(GetClusterRequest {}).await.map_err(|status| {
+            let reason = Error::from(status);
+            Error::Failed(format!(
+                "use --key FILE, because the trusted keys are not available: {reason}"
+            ))
+        })?;
+    let spec = cluster.into_inner().cluster.and_then(|cluster| cluster.spec);
     let mut keys = ClusterSpec::try_from(spec.unwrap_or_default())?.trusted_keys;
     keys.retain(|key| key.applies_to(image));
     if keys.is_empty() {

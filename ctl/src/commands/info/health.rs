@@ -59,7 +59,7 @@ pub(super) fn problems(
 
 fn of_node(view: &NodeView) -> Option<Finding> {
     let node = view.node.as_ref()?;
-    let hostname = node.description.as_ref().map_or(&node.id, |it| &it.hostname);
+    let hostname = node.description.as_ref().map_or(&node.id, |description| &description.hostname);
     let is_unreachable = node.manager_status.is_some() && !view.leader && !view.reachable;
     let problem = match node.status.as_ref()?.state() {
         _ if is_unreachable => format!("manager {hostname} is unreachable"),
@@ -73,7 +73,8 @@ fn of_node(view: &NodeView) -> Option<Finding> {
 
 fn of_service(view: &ServiceView) -> Option<Finding> {
     let name = &view.service.as_ref()?.spec.as_ref()?.name;
-    let (running, desired) = (view.running_tasks, view.desired_tasks);
+    let running = view.running_tasks;
+    let desired = view.desired_tasks;
     (running < desired).then(|| {
         let problem = format!("service {name} runs {running} of {desired} tasks");
         let remedy = format!("`swarmctl service ps {name}` shows the reason");

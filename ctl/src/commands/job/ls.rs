@@ -54,8 +54,10 @@ fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
     }
     jobs.sort_by(|a, b| natural::order(&a.0.spec.name, &b.0.spec.name));
     let rows = jobs.iter().map(|(service, job, completed)| {
-        let last = service.job_status.map(|status| status.last_execution);
-        let last = last.filter(|_| !service.awaits_first_run());
+        let last = service
+            .job_status
+            .map(|status| status.last_execution)
+            .filter(|_| !service.awaits_first_run());
         let next = job.next_run.map(|time| Timestamp(time).since(now));
         row(
             &COLUMNS,
@@ -77,7 +79,8 @@ fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
 
 pub(crate) fn schedule(service: &Service) -> String {
     let schedule = service.spec.schedule.as_ref();
-    let text = schedule.map(|it| format!("{} {}", it.expression.trim(), it.timezone));
+    let text =
+        schedule.map(|schedule| format!("{} {}", schedule.expression.trim(), schedule.timezone));
     text.unwrap_or_default().trim_end().to_owned()
 }
 
@@ -101,10 +104,7 @@ pub(crate) fn status(service: &Service, job: &JobView, completed: u64) -> String
     let is_skipped = !service.awaits_first_run()
         && status.scheduled_at > status.last_execution
         && status.scheduled_at.0.is_multiple_of(MINUTE_NANOS);
-    match is_skipped {
-        true => format!("{state}, last time skipped"),
-        false => state,
-    }
+    if is_skipped { format!("{state}, last time skipped") } else { state }
 }
 
 #[cfg(test)]

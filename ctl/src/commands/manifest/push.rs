@@ -83,7 +83,8 @@ async fn copy(
             )));
         }
     }
-    let (media_type, digest) = (&entry.descriptor.media_type, entry.descriptor.digest);
+    let media_type = &entry.descriptor.media_type;
+    let digest = entry.descriptor.digest;
     let target = list.clone().with_digest(&digest.to_string()).map_err(failed)?;
     let pushed = client.put_manifest(&target, media_type, entry.manifest.as_bytes(), credentials);
     pushed.await.map_err(failed)?;

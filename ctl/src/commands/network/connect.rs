@@ -70,8 +70,11 @@ pub(crate) struct Disconnect {
 impl Connect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let ipv4 = self.ip.map(IpAddr::from);
-        let addresses = ipv4.into_iter().chain(self.ip6.map(IpAddr::from));
-        let addresses = addresses.map(|address| address.to_string()).collect();
+        let addresses = ipv4
+            .into_iter()
+            .chain(self.ip6.map(IpAddr::from))
+            .map(|address| address.to_string())
+            .collect();
         let request = ConnectNetworkRequest {
             network: canonical_key(&self.network).to_owned(),
             task: self.container,

@@ -95,7 +95,8 @@ fn driver(text: &str) -> Result<NetworkDriver, String> {
 
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (scope, has_driver) = (self.scope.clone(), self.driver.is_some());
+        let scope = self.scope.clone();
+        let has_driver = self.driver.is_some();
         let prefers_local = self.prefer_local;
         let mut spec = self.into_spec()?;
         let mut scopes = Scopes::connect(host).await?;

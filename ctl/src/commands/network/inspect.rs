@@ -97,8 +97,8 @@ fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     network.problem = view.error;
     let mut object = json(network);
     if verbose {
-        let services = response.services.into_iter();
-        let services = services.map(|found| Ok((found.name.clone(), service(found)?)));
+        let services =
+            response.services.into_iter().map(|found| Ok((found.name.clone(), service(found)?)));
         object["Services"] = Value::Object(services.collect::<Result<Map<_, _>, Error>>()?);
     }
     Ok(object)
@@ -125,8 +125,7 @@ fn service(service: NetworkService) -> Result<Value, Error> {
         .map(|port| Ok(shown(&PublishedPort::try_from(port)?)))
         .collect::<Result<_, Error>>()?;
     let tasks = service.tasks.into_iter().map(|task| {
-        let state = u16::try_from(task.state).ok();
-        let state = state.and_then(TaskState::from_number);
+        let state = u16::try_from(task.state).ok().and_then(TaskState::from_number);
         json!({
             "Name": task.name,
             "ID": task.id,

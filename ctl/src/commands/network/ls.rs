@@ -72,7 +72,7 @@ impl Ls {
             let list = scopes.swarm.list_networks(request).await?;
             for view in list.into_inner().networks {
                 let listed = Listed::try_from(view)?;
-                let is_known = networks.iter().any(|it| it.is_same_predefined(&listed));
+                let is_known = networks.iter().any(|network| network.is_same_predefined(&listed));
                 networks.extend((!is_known).then_some(listed));
             }
         }

@@ -52,7 +52,7 @@ async fn remove(scopes: &mut Scopes, key: &str) -> Result<bool, Error> {
             scopes.local()?.remove(request).await?;
         }
         Found::Swarm(found) => {
-            let spec = found.network.and_then(|it| it.network?.spec);
+            let spec = found.network.and_then(|network| network.network?.spec);
             let what = format!("This will remove {key}, which published ports need.");
             if io::stdin().is_terminal()
                 && spec.is_some_and(|spec| spec.ingress)

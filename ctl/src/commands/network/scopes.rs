@@ -168,8 +168,8 @@ impl Scopes {
     }
 
     async fn find_local(&mut self, key: &str) -> Result<Vec<Found>, Error> {
-        let all = self.local_networks().await?.into_iter();
-        let all = all.map(|network| Found::Local(Box::new(network)));
+        let all =
+            self.local_networks().await?.into_iter().map(|network| Found::Local(Box::new(network)));
         Ok(select(all, key))
     }
 

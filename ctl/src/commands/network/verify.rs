@@ -51,8 +51,8 @@ impl Verify {
         let request =
             VerifyNetworksRequest { key: self.network.unwrap_or_default(), with_hosts: false };
         let response = control.verify_networks(request).await?.into_inner();
-        let checks = response.nodes.into_iter().map(NodeCheck::try_from);
-        let checks = checks.collect::<Result<Vec<_>, _>>()?;
+        let checks =
+            response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<Vec<_>, _>>()?;
         let rows = checks.iter().map(shown_row).collect();
         print_list(&COLUMNS, rows, self.format.as_ref(), false)?;
         if matches!(self.format, None | Some(Format::Table(_))) {
@@ -108,19 +108,23 @@ fn details(check: &NodeCheck) -> Vec<String> {
     let name = &check.hostname;
     let problem = Some(&check.problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("{name}: {problem}"));
-    let stale = check.stale.iter();
-    let stale = stale.map(|what| format!("{name}: missed update: {what}"));
-    let found = check.check.differences.iter();
-    let found = found.map(|one| format!("{name}: {}: {}", one.kind, one.description));
-    let left = check.check.unrepaired.iter();
-    let left = left.map(|what| format!("{name}: not repaired: {what}"));
+    let stale = check.stale.iter().map(|what| format!("{name}: missed update: {what}"));
+    let found = check
+        .check
+        .differences
+        .iter()
+        .map(|one| format!("{name}: {}: {}", one.kind, one.description));
+    let left = check.check.unrepaired.iter().map(|what| format!("{name}: not repaired: {what}"));
     let all = problem.into_iter().chain(stale).chain(found);
     all.chain(left).collect()
 }
 
 fn exit_result(checks: &[NodeCheck]) -> Result<(), Error> {
-    let bad = checks.iter().filter(|check| !check.is_good());
-    let bad: Vec<&str> = bad.map(|check| check.hostname.as_str()).collect();
+    let bad: Vec<&str> = checks
+        .iter()
+        .filter(|check| !check.is_good())
+        .map(|check| check.hostname.as_str())
+        .collect();
     if bad.is_empty() {
         return Ok(());
     }

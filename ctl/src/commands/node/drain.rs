@@ -41,9 +41,14 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
         }
         let request =
             ListTasksRequest { nodes: vec![node.id.to_string()], ..ListTasksRequest::default() };
-        let tasks = control.list_tasks(request).await?.into_inner().tasks;
-        let tasks = tasks.into_iter().map(Task::try_from);
-        let tasks = tasks.collect::<Result<Vec<_>, _>>()?;
+        let tasks = control
+            .list_tasks(request)
+            .await?
+            .into_inner()
+            .tasks
+            .into_iter()
+            .map(Task::try_from)
+            .collect::<Result<Vec<_>, _>>()?;
         let active: Vec<_> = tasks.iter().filter(|task| task.holds_resources()).collect();
         let line = progress(key, &active);
         if line != shown {
@@ -99,7 +104,9 @@ mod tests {
             task(3, TaskState::Shutdown),
         ];
         let name = |slot: usize| tasks[slot].name();
-        let (first, second, third) = (name(0), name(1), name(2));
+        let first = name(0);
+        let second = name(1);
+        let third = name(2);
         assert_eq!(
             progress("n1", &tasks.iter().collect::<Vec<_>>()),
             format!(

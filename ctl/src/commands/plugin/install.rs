@@ -78,9 +78,10 @@ impl Install {
             output::note(format!(" - {name}: [{}]", values.join(" ")));
         }
         let warning = "They can give it full control of the node.";
-        match output::confirm_or(warning, "--grant-all-permissions")? {
-            true => Ok(()),
-            false => Err(Error::Failed("canceled".to_owned())),
+        if output::confirm_or(warning, "--grant-all-permissions")? {
+            Ok(())
+        } else {
+            Err(Error::Failed("canceled".to_owned()))
         }
     }
 }

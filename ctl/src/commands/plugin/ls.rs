@@ -61,9 +61,12 @@ impl Ls {
     }
 
     fn row(&self, plugin: Plugin) -> Row {
-        let shorten = |text: String| match !self.no_trunc && text.chars().count() > TEXT_LEN {
-            true => truncate(&text, TEXT_LEN - 1) + "…",
-            false => text,
+        let shorten = |text: String| {
+            if !self.no_trunc && text.chars().count() > TEXT_LEN {
+                truncate(&text, TEXT_LEN - 1) + "…"
+            } else {
+                text
+            }
         };
         let id_len = if self.no_trunc { usize::MAX } else { ID_LEN };
         let values = [

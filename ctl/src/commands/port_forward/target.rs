@@ -118,8 +118,7 @@ impl Target {
         let start = ForwardRequest { request: Some(start) };
         // The first message is sent with the request.
         drop(requests.try_send(start));
-        let responses = client.forward(ReceiverStream::new(receiver)).await?;
-        let mut responses = responses.into_inner();
+        let mut responses = client.forward(ReceiverStream::new(receiver)).await?.into_inner();
         match responses.message().await? {
             Some(_) => Ok((requests, responses)),
             None => Err(Error::Failed("the container has exited".to_owned())),

@@ -102,10 +102,7 @@ async fn receive(
     mut writer: WriteHalf<'_>,
 ) -> Result<(), Error> {
     while let Some(ForwardResponse { data }) = responses.message().await? {
-        match data.is_empty() {
-            true => writer.shutdown().await?,
-            false => writer.write_all(&data).await?,
-        }
+        if data.is_empty() { writer.shutdown().await? } else { writer.write_all(&data).await? }
     }
     Ok(())
 }

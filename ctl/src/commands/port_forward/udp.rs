@@ -72,8 +72,8 @@ pub(super) async fn forward(socket: UdpSocket, target: Target, stop: &Cancellati
 
 /// Ends the client that was idle for the longest time.
 fn remove_oldest(clients: &mut BTreeMap<SocketAddr, Client>) {
-    let oldest = clients.iter().min_by_key(|(_, client)| client.last_used);
-    let oldest = oldest.map(|(address, _)| *address);
+    let oldest =
+        clients.iter().min_by_key(|(_, client)| client.last_used).map(|(address, _)| *address);
     if let Some(client) = oldest.and_then(|address| clients.remove(&address)) {
         client.task.abort();
     }

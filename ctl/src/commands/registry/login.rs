@@ -78,8 +78,7 @@ async fn check(
     };
     let request =
         LoginRequest { registry: registry.to_owned(), credentials: super::json(credentials) };
-    let checked = images.login(request).await;
-    let checked = checked.map_err(|status| status.message().to_owned())?;
+    let checked = images.login(request).await.map_err(|status| status.message().to_owned())?;
     let checked = serde_json::from_slice(&checked.into_inner().credentials);
     checked.map_err(|error| format!("the daemon returned invalid credentials: {error}"))
 }

@@ -116,8 +116,10 @@ enum ModeFlag {
 
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (wait, plan) = (self.wait, self.plan.clone());
-        let (secrets, configs) = (self.secret.clone(), self.config.clone());
+        let wait = self.wait;
+        let plan = self.plan.clone();
+        let secrets = self.secret.clone();
+        let configs = self.config.clone();
         let image = self.image;
         env::warn_unset(&self.lists.env);
         let mut spec = self.into_spec(|name| std::env::var(name).ok())?;

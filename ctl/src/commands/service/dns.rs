@@ -44,7 +44,8 @@ impl DnsUpdateFlags {
         change(&mut dns.nameservers, &self.dns_rm, &self.dns_add);
         change(&mut dns.search, &self.dns_search_rm, &self.dns_search_add);
         change(&mut dns.options, &self.dns_option_rm, &self.dns_option_add);
-        let is_removed = |alias: &HostAlias| self.host_rm.iter().any(|it| it.matches(alias));
+        let is_removed =
+            |alias: &HostAlias| self.host_rm.iter().any(|removed| removed.matches(alias));
         container.hosts.retain(|alias| !is_removed(alias));
         change(&mut container.hosts, &[], &self.host_add);
     }

@@ -46,7 +46,8 @@ impl Exec {
             return self.options.run(host, tasks[0].id.as_str()).await;
         }
         let width = tasks.iter().map(|task| task.name().len()).max();
-        let (command, connection) = (&self, &connection);
+        let command = &self;
+        let connection = &connection;
         let results = tasks.iter().map(|task| async move {
             let name = task.name();
             let prefix = format!("{name:<width$} | ", width = width.unwrap_or_default());
@@ -61,8 +62,8 @@ impl Exec {
                 error => Error::Failed(format!("{name}: {error}")),
             })
         });
-        let results = futures::stream::iter(results).buffered(TASKS_MAX);
-        let results: Vec<Result<(), Error>> = results.collect().await;
+        let results: Vec<Result<(), Error>> =
+            futures::stream::iter(results).buffered(TASKS_MAX).collect().await;
         Error::join(results.into_iter().filter_map(Result::err).collect())
     }
 
@@ -74,8 +75,7 @@ impl Exec {
     ) -> Result<(), Error> {
         let mut containers = connection.container(task.id.as_str())?;
         let start = message(Request::Start(self.options.start()?));
-        let responses = containers.exec(futures::stream::iter([start])).await?;
-        let mut responses = responses.into_inner();
+        let mut responses = containers.exec(futures::stream::iter([start])).await?.into_inner();
         let mut output = Lines::new(Stream::Stdout, prefix);
         let mut errors = Lines::new(Stream::Stderr, prefix);
         while let Some(response) = responses.message().await? {
@@ -102,9 +102,14 @@ async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Er
     control.get_service(GetServiceRequest { key }).await?;
     let request =
         ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
-    let tasks = control.list_tasks(request).await?.into_inner().tasks;
-    let tasks = tasks.into_iter().map(Task::try_from);
-    let mut tasks = tasks.collect::<Result<Vec<Task>, _>>()?;
+    let mut tasks = control
+        .list_tasks(request)
+        .await?
+        .into_inner()
+        .tasks
+        .into_iter()
+        .map(Task::try_from)
+        .collect::<Result<Vec<Task>, _>>()?;
     tasks.retain(|task| task.is_runnable() && task_key::has_container(task));
     tasks.sort_by_key(|task| (task.slot, task.node_id));
     if tasks.is_empty() {
@@ -139,10 +144,7 @@ impl<'a> Lines<'a> {
 
     /// Writes a line without a line break.
     fn flush(&mut self) -> io::Result<()> {
-        match self.line.is_empty() {
-            true => Ok(()),
-            false => self.end_line(),
-        }
+        if self.line.is_empty() { Ok(()) } else { self.end_line() }
     }
 
     fn end_line(&mut self) -> io::Result<()> {

@@ -11,9 +11,9 @@ use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
 use types::{LogDriver, ServiceSpec, TaskSpec};
 
-use super::settings::SettingFlags;
 use super::resources::ResourceFlags;
 use super::schedule::ScheduleFlags;
+use super::settings::SettingFlags;
 use crate::error::Error;
 use crate::flags::container::ContainerFlags;
 use crate::flags::container::health::HealthFlags;

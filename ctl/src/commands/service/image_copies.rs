@@ -27,7 +27,8 @@ pub(crate) async fn wait(
 ) -> Result<(), Error> {
     images.sort_unstable();
     images.dedup();
-    let (deadline, mut pause) = (Instant::now() + WAIT_MAX, PAUSE_MIN);
+    let deadline = Instant::now() + WAIT_MAX;
+    let mut pause = PAUSE_MIN;
     while !images.is_empty() {
         let nodes = nodes(connection).await?;
         images.retain(|image| awaits_second_copy(image, &nodes));
@@ -78,7 +79,9 @@ mod tests {
                 .push(NodeImage { digests: vec![digest.clone()], ..NodeImage::default() });
             node
         };
-        let (other, mut down, mut old) = (testing::node(2), testing::node(3), testing::node(4));
+        let other = testing::node(2);
+        let mut down = testing::node(3);
+        let mut old = testing::node(4);
         down.status.state = NodeState::Down;
         old.spec.role = NodeRole::Manager;
         old.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;

@@ -32,10 +32,8 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let networks = match self.pretty {
-            true => network_names(&connection).await?,
-            false => NetworkNames::new(),
-        };
+        let networks =
+            if self.pretty { network_names(&connection).await? } else { NetworkNames::new() };
         let mut objects = vec![];
         let mut texts = vec![];
         let mut errors = vec![];

@@ -30,12 +30,11 @@ pub(super) async fn warn(connection: &Connection, service: &Service) {
 fn warnings(ports: &[&PublishedPort], containers: &[Container]) -> impl Iterator<Item = String> {
     let local = containers.iter().filter(|container| !container.is_task);
     local.flat_map(|container| {
-        let used = container.ports.iter();
-        let used = used.filter_map(|port| PublishedPort::try_from(port.clone()).ok());
+        let used = container.ports.iter().filter_map(|port| PublishedPort::try_from(port.clone()).ok());
         let is_published = |used: &PublishedPort| {
             let mut ports = ports.iter();
-            ports.any(|it| {
-                (it.protocol, it.published_port) == (used.protocol, used.published_port)
+            ports.any(|port| {
+                (port.protocol, port.published_port) == (used.protocol, used.published_port)
             })
         };
         used.filter(is_published).map(|port| {

@@ -101,7 +101,8 @@ impl Logs {
                 Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}"))
             }),
         };
-        let (since, until) = (time("since", &self.since)?, time("until", &self.until)?);
+        let since = time("since", &self.since)?;
+        let until = time("until", &self.until)?;
         Ok(LogOptions {
             follow: self.follow,
             tail: match self.tail {
@@ -136,9 +137,10 @@ impl Logs {
         let mut incomplete = vec![];
         while let Some(batch) = batches.message().await? {
             for line in batch.lines {
-                let origin = match self.raw {
-                    true => String::new(),
-                    false => self.origin(connection, &mut names, &line).await?,
+                let origin = if self.raw {
+                    String::new()
+                } else {
+                    self.origin(connection, &mut names, &line).await?
                 };
                 self.print(&origin, &line)?;
             }
@@ -198,8 +200,12 @@ impl Logs {
         if !self.no_task_ids || task.is_none() {
             name = format!("{name}.{}", short(&line.task_id));
         }
-        let node = names.nodes.get(&line.node_id).filter(|_| !self.no_resolve);
-        let node = node.cloned().unwrap_or_else(|| short(&line.node_id));
+        let node = names
+            .nodes
+            .get(&line.node_id)
+            .filter(|_| !self.no_resolve)
+            .cloned()
+            .unwrap_or_else(|| short(&line.node_id));
         let prefix = format!("{name}@{node}");
         names.width = names.width.max(prefix.chars().count());
         format!("{prefix:<width$}", width = names.width)
@@ -310,8 +316,8 @@ mod tests {
         assert_eq!(parse(&["--tail", "5"]).tail, Tail::Last(5));
         assert_eq!(parse(&["-n", "-1"]).tail, Tail::All);
         assert!(tail("x").is_err());
-        let labels = [("a", "1"), ("b", "2")];
-        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let labels =
+            [("a", "1"), ("b", "2")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(details(&labels.into()), "a=1,b=2 ");
         assert_eq!(details(&types::Labels::new()), "");
         assert_eq!(

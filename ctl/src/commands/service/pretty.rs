@@ -202,12 +202,9 @@ impl Page {
         }
         if privileges.selinux != SelinuxContext::default() {
             let label = &privileges.selinux;
-            let parts = [&label.user, &label.role, &label.kind, &label.level];
-            let parts = parts.map(|part| if part.is_empty() { "*" } else { part });
-            let text = match label.disable {
-                true => "disabled".to_owned(),
-                false => parts.join(":"),
-            };
+            let parts = [&label.user, &label.role, &label.kind, &label.level]
+                .map(|part| if part.is_empty() { "*" } else { part });
+            let text = if label.disable { "disabled".to_owned() } else { parts.join(":") };
             self.line(format_args!(" SELinux:\t{text}"));
         }
     }

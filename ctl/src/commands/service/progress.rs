@@ -76,11 +76,15 @@ impl Progress {
             let failed = [TaskState::Failed, TaskState::Rejected];
             task.current && failed.iter().any(|state| u32::from(state.number()) == task.state)
         };
-        let failed = view.tasks.iter().filter(has_failed).map(|task| {
-            let node = if task.slot == 0 { &*task.node_id } else { "" };
-            (format!("{} {node}", task.slot), task.id.clone())
-        });
-        let failed = failed.collect();
+        let failed = view
+            .tasks
+            .iter()
+            .filter(has_failed)
+            .map(|task| {
+                let node = if task.slot == 0 { &*task.node_id } else { "" };
+                (format!("{} {node}", task.slot), task.id.clone())
+            })
+            .collect();
         let mut tasks: BTreeMap<(u64, String), Vec<Task>> = BTreeMap::new();
         for task in view.tasks {
             // A global service has one slot per node.
@@ -121,7 +125,8 @@ impl Progress {
             )
             | None => {}
         }
-        let (running, ended) = (self.running(), self.ended());
+        let running = self.running();
+        let ended = self.ended();
         if self.service.trial.is_some() || self.service.spec.mode.is_job() && running > 0 {
             return Convergence::Progressing;
         }
@@ -171,7 +176,7 @@ impl Progress {
     pub(crate) fn release(&self) -> Option<String> {
         if self.service.open_trial().is_some() {
             let status = self.service.update_status.as_ref();
-            return Some(status.map_or("update in progress", |it| &it.message).to_owned());
+            return Some(status.map_or("update in progress", |status| &status.message).to_owned());
         }
         let last = self.service.rebalancing.moves.last()?;
         Some(format!("moving {}.{}", self.service.spec.name, last.slot))

@@ -33,8 +33,8 @@ impl Rebalance {
         let connection = host.connect().await?;
         let request = RebalanceRequest { keys: self.services, dry_run: self.plan };
         let plan = connection.control().rebalance(request).await?.into_inner();
-        let name = |it: &PlannedMove| format!("{}.{}", it.service, it.slot);
-        let width = plan.moves.iter().map(|it| name(it).len()).max().unwrap_or(0);
+        let name = |planned: &PlannedMove| format!("{}.{}", planned.service, planned.slot);
+        let width = plan.moves.iter().map(|planned| name(planned).len()).max().unwrap_or(0);
         for planned in &plan.moves {
             output::line(format!(
                 "{:<width$}   {} -> {}",
@@ -53,7 +53,7 @@ impl Rebalance {
             return Ok(());
         }
         let mut errors = vec![];
-        for name in plan.moves.iter().map(|it| &it.service).collect::<BTreeSet<_>>() {
+        for name in plan.moves.iter().map(|planned| &planned.service).collect::<BTreeSet<_>>() {
             let service = read(&connection, name).await?;
             match self.wait.wait(&connection, &service, Operation::Rebalance).await {
                 Err(error @ Error::Interrupted(_)) => return Err(error),

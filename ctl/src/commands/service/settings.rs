@@ -75,12 +75,13 @@ pub(super) fn change_routes(
         .map_err(|problem| Error::Failed(format!("label {ROUTE}: {problem}")))?;
     for text in removed {
         let name = host_and_path(text.split(',').next().unwrap_or_default()).ok();
-        let found = routes.iter().position(|it| Some((it.host.clone(), it.path.clone())) == name);
+        let found =
+            routes.iter().position(|route| Some((route.host.clone(), route.path.clone())) == name);
         routes.remove(found.ok_or_else(|| {
             Error::Failed(format!("service {} has no route {text:?}", spec.name))
         })?);
     }
-    routes.retain(|it| added.iter().all(|new| new.name() != it.name()));
+    routes.retain(|route| added.iter().all(|new| new.name() != route.name()));
     routes.extend_from_slice(added);
     spec.set_routes(&routes);
     Ok(())
@@ -108,7 +109,7 @@ pub(crate) async fn check_managers(
         return Ok(());
     }
     let nodes = nodes(connection).await?;
-    match unsupporting_manager(nodes.iter().filter(|it| it.description.is_some()), level) {
+    match unsupporting_manager(nodes.iter().filter(|node| node.description.is_some()), level) {
         None => Ok(()),
         Some(manager) => Err(Error::Failed(format!(
             "manager {} does not support the routes, update steps, autoscaling or rebalancing of this request: upgrade all managers first",

@@ -217,7 +217,8 @@ impl Update {
         // Removes before it adds, so that -rm and -add of the same object replace it.
         change_labels(&mut spec.labels, &self.label_rm, &self.label_add);
         super::settings::change_routes(spec, &self.route_rm, &self.route_add)?;
-        let (removed, new) = (self.publish_rm.iter(), self.publish_add.iter());
+        let removed = self.publish_rm.iter();
+        let new = self.publish_add.iter();
         change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
         let task = Arc::make_mut(&mut spec.task);
         self.apply_to_task(task)?;
@@ -232,7 +233,8 @@ impl Update {
     fn apply_to_task(&self, task: &mut TaskSpec) -> Result<(), Error> {
         let placement = &mut task.placement;
         change(&mut placement.constraints, &self.constraint_rm, &self.constraint_add);
-        let (removed, new) = (&self.placement_pref_rm, &self.placement_pref_add);
+        let removed = &self.placement_pref_rm;
+        let new = &self.placement_pref_add;
         change(&mut placement.preferences, removed, new);
         let networks = &mut task.networks;
         replace(networks, &self.network_rm, &self.network_add, |network| &network.target);
@@ -244,7 +246,8 @@ impl Update {
         if let Some(args) = &self.args {
             container.args = command("args", args)?;
         }
-        let (removed, new) = (&self.container_label_rm, &self.container_label_add);
+        let removed = &self.container_label_rm;
+        let new = &self.container_label_add;
         change_labels(&mut container.labels, removed, new);
         container
             .env

@@ -149,9 +149,7 @@ pub(crate) async fn watch(
                 Some((_, convergence, progress)) => return finish(convergence, &progress, operation, display),
                 None => continue,
             },
-        };
-        let view = view.map_err(|status| connection_lost(name, &Error::from(status)))?;
-        let view = view.ok_or_else(|| connection_lost(name, &"the daemon ended the stream"))?;
+        }.map_err(|status| connection_lost(name, &Error::from(status)))?.ok_or_else(|| connection_lost(name, &"the daemon ended the stream"))?;
         let Some(progress) = Progress::read(view)? else {
             return Err(Error::Failed(format!("service {name} was removed")));
         };
@@ -240,7 +238,8 @@ fn finish(
             Ok(())
         }
         Convergence::Ended if progress.completed_successfully() => {
-            let (ended, desired) = (progress.ended(), progress.desired);
+            let ended = progress.ended();
+            let desired = progress.desired;
             display.print(&format!("{ended} of {desired} tasks of service {name} have completed"));
             Ok(())
         }

@@ -26,7 +26,8 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (connection, of) = (host.connect().await?, Of::Stack(self.name.clone()));
+        let connection = host.connect().await?;
+        let of = Of::Stack(self.name.clone());
         self.flags.run(&connection, of).await?;
         if self.flags.is_table() {
             // The history is complete without it.

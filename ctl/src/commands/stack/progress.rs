@@ -75,7 +75,8 @@ impl WaitFlags {
         let services_of_plan = plan.objects.iter().filter(|object| is_service(object));
         let effects: BTreeMap<&str, ObjectEffect> =
             services_of_plan.map(|object| (object.name.as_str(), object.effect)).collect();
-        let (mut pending, mut images) = (vec![], vec![]);
+        let mut pending = vec![];
+        let mut images = vec![];
         for view in services(connection, stack, vec![]).await? {
             let service = Service::try_from(view.service.unwrap_or_default())?;
             images.extend(service.spec.task.image_without_registry().cloned());
@@ -175,11 +176,15 @@ impl Board {
     /// Whether all remaining services restart with one that waits for a promotion, and so wait too.
     fn is_held(&self, services: &[(Service, Operation)]) -> bool {
         let remaining = || self.lines.keys().map(|index| &services[*index].0.spec);
-        let is_open =
-            |name: &String| self.held.contains_key(name) || remaining().any(|it| it.name == *name);
+        let is_open = |name: &String| {
+            self.held.contains_key(name) || remaining().any(|service| service.name == *name)
+        };
         self.lines.keys().all(|index| self.rolling.contains(index))
-            && remaining()
-                .all(|spec| spec.depends_on.iter().any(|it| it.restart && is_open(&it.service)))
+            && remaining().all(|spec| {
+                spec.depends_on
+                    .iter()
+                    .any(|dependency| dependency.restart && is_open(&dependency.service))
+            })
     }
 
     fn show(&mut self) {
@@ -188,8 +193,12 @@ impl Board {
         }
         let running = self.count - self.lines.len();
         let sum = format!("{running} of {} services run", self.count);
-        let lines = self.lines.values().chain(self.held.values()).take(SERVICES_SHOWN_MAX);
-        let lines = lines.map(|line| format!("  {line}"));
+        let lines = self
+            .lines
+            .values()
+            .chain(self.held.values())
+            .take(SERVICES_SHOWN_MAX)
+            .map(|line| format!("  {line}"));
         self.output.show_lines(std::iter::once(sum).chain(lines).collect());
     }
 }

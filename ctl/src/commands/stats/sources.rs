@@ -68,8 +68,7 @@ impl Sources {
     ) -> Result<Self, Error> {
         let connection = host.connect().await?;
         let is_manager = connection.is_remote() || {
-            let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-            let status = status.into_inner();
+            let status = connection.daemon()?.get_status(GetStatusRequest {}).await?.into_inner();
             status.role() == NodeRole::Manager && status.state() == State::Active
         };
         let (sender, events) = mpsc::channel(NODES_MAX);
@@ -95,13 +94,14 @@ impl Sources {
         let mut client = self.connection.local_containers()?;
         let containers = client.list(request).await?.into_inner().containers;
         use local::State::{Created, Dead, Exited};
-        let is_stopped = |it: &local::Container| matches!(it.state(), Created | Exited | Dead);
-        let stopped = containers.into_iter().filter(is_stopped);
-        let stopped = stopped.map(|container| ContainerStatistics {
-            id: container.id,
-            name: container.name,
-            ..ContainerStatistics::default()
-        });
+        let is_stopped =
+            |container: &local::Container| matches!(container.state(), Created | Exited | Dead);
+        let stopped =
+            containers.into_iter().filter(is_stopped).map(|container| ContainerStatistics {
+                id: container.id,
+                name: container.name,
+                ..ContainerStatistics::default()
+            });
         Ok(stopped.collect())
     }
 
@@ -127,7 +127,8 @@ impl Sources {
                 "" => self.connection.containers_here(),
                 id => self.connection.containers_of(id)?,
             };
-            let (slots, sender) = (self.slots.clone(), self.sender.clone());
+            let slots = self.slots.clone();
+            let sender = self.sender.clone();
             let is_single = self.is_single;
             self.streams.spawn(async move {
                 let _slot = slots.acquire().await;
@@ -166,8 +167,7 @@ impl Sources {
             return Ok(vec![Source { keys: self.keys.clone(), ..Source::default() }]);
         }
         let mut control = self.connection.control();
-        let nodes = control.list_nodes(ListNodesRequest::default());
-        let nodes = nodes.await?.into_inner();
+        let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_inner();
         let mut sources = BTreeMap::new();
         for view in nodes.nodes {
             let node = Node::try_from(view.node.unwrap_or_default())?;
@@ -185,9 +185,12 @@ impl Sources {
             let is_running = |task: &&Task| {
                 (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
             };
-            let on = tasks.iter().flatten().filter(is_running);
-            let mut on: BTreeSet<String> =
-                on.filter_map(|it| Some(it.node_id?.to_string())).collect();
+            let mut on: BTreeSet<String> = tasks
+                .iter()
+                .flatten()
+                .filter(is_running)
+                .filter_map(|task| Some(task.node_id?.to_string()))
+                .collect();
             if tasks.is_none() {
                 // This node can have a container without a task.
                 on.insert(nodes.self_id.clone());
@@ -240,8 +243,10 @@ impl Source {
             hostname => format!("node {hostname}"),
         };
         let silent = |_| Error::Failed(format!("{node} does not respond"));
-        let responses = timeout(SILENCE_MAX, client.watch_statistics(request));
-        let mut responses = responses.await.map_err(silent)??.into_inner();
+        let mut responses = timeout(SILENCE_MAX, client.watch_statistics(request))
+            .await
+            .map_err(silent)??
+            .into_inner();
         let mut count = 0;
         while let Some(response) =
             timeout(SILENCE_MAX, responses.message()).await.map_err(silent)??

@@ -79,8 +79,9 @@ impl Table {
     /// Usage with hostnames, which are empty for this node.
     fn usages(&self) -> impl Iterator<Item = (&str, &Usage)> {
         let nodes = self.nodes.iter();
-        let running = nodes.flat_map(|(node, usages)| usages.iter().map(|it| (node.as_str(), it)));
-        let running = running.filter(|(_, usage)| usage.cpu.is_some());
+        let running = nodes
+            .flat_map(|(node, usages)| usages.iter().map(|usage| (node.as_str(), usage)))
+            .filter(|(_, usage)| usage.cpu.is_some());
         running.chain(self.stopped.iter().map(|usage| ("", usage)))
     }
 
@@ -113,9 +114,10 @@ impl Table {
 
     fn row(&self, node: &str, usage: &Usage) -> Row {
         let latest = &usage.latest;
-        let (id, name) = match self.is_truncated {
-            true => (truncate(&latest.id, ID_LEN), short_name(&latest.name)),
-            false => (latest.id.clone(), &*latest.name),
+        let (id, name) = if self.is_truncated {
+            (truncate(&latest.id, ID_LEN), short_name(&latest.name))
+        } else {
+            (latest.id.clone(), &*latest.name)
         };
         let used = share(latest.memory_bytes, latest.memory_limit_bytes);
         let pair = |a: String, b: String| format!("{a} / {b}");

@@ -67,8 +67,9 @@ impl Ca {
             let cluster = cluster(&connection).await?;
             return Ok(output::write(&cluster.root_cert_pem)?);
         }
-        let expiry =
-            self.cert_expiry.map_or(0, |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        let expiry = self
+            .cert_expiry
+            .map_or(0, |expiry| u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX));
         let request = RotateRootRequest {
             ca_cert_pem: read(self.ca_cert.as_deref())?,
             ca_key_pem: read(self.ca_key.as_deref())?,
@@ -129,9 +130,9 @@ async fn follow(
         let cluster = cluster(connection).await?;
         let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
         let nodes: Vec<Node> =
-            list.into_inner().nodes.into_iter().filter_map(|it| it.node).collect();
+            list.into_inner().nodes.into_iter().filter_map(|node| node.node).collect();
         let rotation = cluster.root_rotation.as_ref();
-        if rotation.is_some_and(|it| it.trust_root_digest != target.digest)
+        if rotation.is_some_and(|rotation| rotation.trust_root_digest != target.digest)
             || (rotation.is_none() && cluster.trust_root_digest != target.digest)
         {
             return Err(Error::Failed(
@@ -283,10 +284,11 @@ pub(super) fn external_ca(text: &str) -> Result<ExternalCa, String> {
             None => return Err(format!("invalid field {field:?}: it must be KEY=VALUE")),
         };
     }
-    let protocol =
-        options.remove("protocol").ok_or("the external-ca option needs a protocol= parameter")?;
-    let protocol = protocol.parse::<ExternalCaProtocol>();
-    let protocol = protocol.map_err(|error| error.to_string())?;
+    let protocol = options
+        .remove("protocol")
+        .ok_or("the external-ca option needs a protocol= parameter")?
+        .parse::<ExternalCaProtocol>()
+        .map_err(|error| error.to_string())?;
     let url = options.remove("url").ok_or("the external-ca option needs a url= parameter")?;
     let ca_cert_pem = match options.remove("cacert") {
         Some(path) => {

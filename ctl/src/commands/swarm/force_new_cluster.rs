@@ -55,10 +55,7 @@ fn describe(consequences: &ForceNewClusterResponse, now: Timestamp) -> String {
          run:\n",
     );
     for manager in &consequences.lost_managers {
-        let state = match manager.is_reachable {
-            true => "responds",
-            false => "does not respond",
-        };
+        let state = if manager.is_reachable { "responds" } else { "does not respond" };
         text.push_str(&format!("  {} {} {state}\n", manager.hostname, manager.addr));
     }
     text

@@ -115,7 +115,8 @@ fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         if self.force_new_cluster {
-            let (force, is_confirmed) = (self.force, self.yes);
+            let force = self.force;
+            let is_confirmed = self.yes;
             let request = ForceNewClusterRequest {
                 dry_run: false,
                 force,

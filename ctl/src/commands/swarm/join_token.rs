@@ -40,8 +40,12 @@ impl JoinToken {
                 output::text(format!("Successfully rotated {role} join token.\n"))?;
             }
         }
-        let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
-        let cluster = cluster.unwrap_or_default();
+        let cluster = control
+            .get_cluster(GetClusterRequest {})
+            .await?
+            .into_inner()
+            .cluster
+            .unwrap_or_default();
         let token = match role {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
@@ -53,13 +57,12 @@ impl JoinToken {
         if self.quiet {
             return Ok(output::line(token)?);
         }
-        let own = match connection.is_remote() {
-            true => None,
-            false => {
-                let mut daemon = connection.daemon()?;
-                let status = daemon.get_status(GetStatusRequest {}).await?;
-                Some(status.into_inner().advertise_addr)
-            }
+        let own = if connection.is_remote() {
+            None
+        } else {
+            let mut daemon = connection.daemon()?;
+            let status = daemon.get_status(GetStatusRequest {}).await?;
+            Some(status.into_inner().advertise_addr)
         };
         let own = own.filter(|addr| !addr.is_empty());
         let addr = own.or_else(|| cluster.managers.into_iter().next()).unwrap_or_default();

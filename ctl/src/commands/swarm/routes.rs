@@ -41,8 +41,9 @@ impl RouteFlags {
             (settings.proxy.http_port, settings.proxy.https_port) = ports;
         }
         if !self.route_constraint.is_empty() {
-            let constraints = self.route_constraint.iter().filter(|it| !it.is_empty());
-            settings.constraints = constraints.map(|it| it.as_str().into()).collect();
+            let constraints = self.route_constraint.iter().filter(|text| !text.is_empty());
+            settings.constraints =
+                constraints.map(|constraint| constraint.as_str().into()).collect();
         }
         if !self.route_trusted_proxy.is_empty() {
             settings.proxy.trusted_proxies = self.route_trusted_proxy.concat();
@@ -75,8 +76,9 @@ fn ports(text: &str) -> Result<(u16, u16), &'static str> {
 }
 
 fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
-    let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-    let subnets = parts.map(|it| it.parse().or_else(|_| it.parse::<IpAddr>().map(IpNet::from)));
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let subnets =
+        parts.map(|part| part.parse().or_else(|_| part.parse::<IpAddr>().map(IpNet::from)));
     subnets
         .collect::<Result<_, _>>()
         .map_err(|_| "it must be an address or a subnet, such as 10.0.0.0/24")

@@ -42,10 +42,11 @@ impl TrustedKeyFlags {
         for Scoped { scope, key: id } in &self.trusted_key_rm {
             let before = keys.len();
             keys.retain(|key| {
-                signing_keys::id(key) != *id || scope.as_ref().is_some_and(|it| !has_scope(key, it))
+                signing_keys::id(key) != *id
+                    || scope.as_ref().is_some_and(|scope| !has_scope(key, scope))
             });
             if keys.len() == before {
-                let scope = scope.as_ref().map_or(String::new(), |it| format!(" for {it:?}"));
+                let scope = scope.as_ref().map_or(String::new(), |scope| format!(" for {scope:?}"));
                 let problem =
                     format!("no trusted key{scope} has the ID {id:?}: see `swarmctl info`");
                 return Err(Error::Failed(problem));

@@ -105,8 +105,13 @@ impl Update {
                 replace_trusted_keys: true,
                 ..UpdateClusterRequest::default()
             };
-            let updated = control.update_cluster(request).await?.into_inner().cluster;
-            let updated = updated.and_then(|it| it.spec).unwrap_or_default();
+            let updated = control
+                .update_cluster(request)
+                .await?
+                .into_inner()
+                .cluster
+                .and_then(|cluster| cluster.spec)
+                .unwrap_or_default();
             if spec.routes.is_some() {
                 super::routes::confirm(stored.routes.as_ref(), updated.routes.clone())?;
             }

@@ -73,8 +73,7 @@ impl Prune {
         // First, because they use images and volumes.
         let mut containers = connection.local_containers()?;
         let filters = self.flags.texts();
-        let pruned = containers.prune(PruneRequest { filters }).await?;
-        let pruned = pruned.into_inner();
+        let pruned = containers.prune(PruneRequest { filters }).await?.into_inner();
         print_deleted("Containers", &pruned.ids)?;
         let mut reclaimed_bytes = pruned.reclaimed_bytes;
         let filters = self.flags.texts();
@@ -108,8 +107,10 @@ impl Prune {
         let mut ids = vec![];
         if !self.flags.filters.is_empty() {
             let list = images.list(ListImagesRequest {}).await?.into_inner();
-            let found = list.images.into_iter();
-            let found = found.filter(|it| selection.matches(&it.labels, Timestamp(it.created)));
+            let found = list
+                .images
+                .into_iter()
+                .filter(|image| selection.matches(&image.labels, Timestamp(image.created)));
             ids = found.map(|image| image.id).collect();
             if ids.is_empty() {
                 // Without IDs, the request would select all images.
@@ -166,17 +167,18 @@ impl Unused {
     }
 
     fn new(prune: &Prune, selection: &Selection<'_>, objects: &Objects) -> Self {
-        let is_stopped = |it: &&Container| {
-            !it.is_task
-                && matches!(it.state(), State::Created | State::Exited | State::Dead)
-                && selection.matches(&it.labels, Timestamp(it.created))
+        let is_stopped = |container: &&Container| {
+            !container.is_task
+                && matches!(container.state(), State::Created | State::Exited | State::Dead)
+                && selection.matches(&container.labels, Timestamp(container.created))
         };
         let containers = objects.containers.iter();
         let (stopped, others): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
-        let stopped_names: BTreeSet<&str> = stopped.iter().map(|it| it.name.as_str()).collect();
+        let stopped_names: BTreeSet<&str> =
+            stopped.iter().map(|container| container.name.as_str()).collect();
         // What only stopped containers use is unused without them.
         let is_unused_image = |image: &&ImageSummary| {
-            let uses = |it: &&Container| it.image_id == image.id;
+            let uses = |container: &&Container| container.image_id == image.id;
             let is_free = !image.in_use || (stopped.iter().any(uses) && !others.iter().any(uses));
             is_free
                 && (prune.all || image.names.is_empty())
@@ -189,10 +191,10 @@ impl Unused {
                 && is_free
                 && volume::candidate(volume).is_prunable(prune.includes_named_volumes())
         };
-        let network = |it: &LocalNetwork| {
-            let network = it.network.as_ref()?;
+        let network = |listed: &LocalNetwork| {
+            let network = listed.network.as_ref()?;
             let spec = network.spec.as_ref()?;
-            let is_unused = !it.predefined && it.endpoints.is_empty();
+            let is_unused = !listed.predefined && listed.endpoints.is_empty();
             let created = network.meta.as_ref().map_or(0, |meta| meta.created_at);
             let is_selected = is_unused && selection.matches(&spec.labels, Timestamp(created));
             is_selected.then(|| spec.name.clone())
@@ -205,29 +207,30 @@ impl Unused {
             networks: objects.networks.iter().filter_map(network).collect(),
             images: images.map(image_name).collect(),
             volumes: volumes.map(|volume| volume.name.clone()).collect(),
-            containers: stopped.iter().map(|it| it.name.clone()).collect(),
+            containers: stopped.iter().map(|container| container.name.clone()).collect(),
         }
     }
 
     /// The list for the user; `None` if it is empty.
     fn describe(&self, node: Option<&str>) -> Option<String> {
-        let lines = [
+        let lines: String = [
             ("stopped containers", &self.containers),
             ("unused networks", &self.networks),
             ("unused images", &self.images),
             ("unused volumes, with their data", &self.volumes),
             ("build cache", &self.cache),
-        ];
-        let lines = lines.into_iter().filter(|(_, names)| !names.is_empty());
-        let lines = lines.map(|(what, names)| {
+        ]
+        .into_iter()
+        .filter(|(_, names)| !names.is_empty())
+        .map(|(what, names)| {
             let shown = names[..names.len().min(NAMES_MAX)].join(", ");
             let more = match names.len().saturating_sub(NAMES_MAX) {
                 0 => String::new(),
                 count => format!(" and {count} more"),
             };
             format!("\n  {what}: {shown}{more}")
-        });
-        let lines: String = lines.collect();
+        })
+        .collect();
         let node = node.map_or_else(|| "this node".to_owned(), |node| format!("node {node}"));
         (!lines.is_empty()).then(|| format!("This will remove from {node}:{lines}"))
     }

@@ -65,7 +65,8 @@ impl Export {
             }
             response => response?.into_inner(),
         };
-        let (progress, activity) = (Progress::new(), format!("exporting volume {}", self.name));
+        let progress = Progress::new();
+        let activity = format!("exporting volume {}", self.name);
         let next = async || -> Result<Option<Vec<u8>>, Error> {
             let chunk = chunks.message().await?.map(|message| message.chunk);
             progress.count(&activity, chunk.as_ref().map_or(0, Vec::len));

@@ -43,7 +43,8 @@ impl Import {
         let upload = Upload::open(&self.file).await?;
         let connection = host.connect().await?;
         let mut volumes = connection.volumes()?;
-        let (progress, activity) = (Progress::new(), format!("importing volume {}", self.name));
+        let progress = Progress::new();
+        let activity = format!("importing volume {}", self.name);
         let message = |chunk: Option<Bytes>| match chunk {
             None => ImportVolumeRequest {
                 name: self.name.clone(),

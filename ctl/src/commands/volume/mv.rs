@@ -84,7 +84,8 @@ pub(crate) async fn empty_node(
     connection: &Connection,
     key: &str,
 ) -> Result<BTreeSet<String>, Error> {
-    let (mut tried, mut errors) = (BTreeSet::new(), vec![]);
+    let mut tried = BTreeSet::new();
+    let mut errors = vec![];
     loop {
         let mut needed = needed_volumes(connection, key).await?.into_iter();
         let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
@@ -114,11 +115,13 @@ async fn move_volume(
             "\nThe move continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
         )),
     };
-    let (from, to) = (&view.from, &view.to);
+    let from = &view.from;
+    let to = &view.to;
     let moved = VolumeMove::try_from(view.volume_move.clone().unwrap_or_default())?;
     tried.extend(moved.volumes.iter().cloned());
     if moved.phase == MovePhase::Canceled {
-        let (names, error) = (Vec::from_iter(moved.volumes).join(", "), moved.error);
+        let names = Vec::from_iter(moved.volumes).join(", ");
+        let error = moved.error;
         return Err(Error::Failed(format!(
             "failed to move {names} to node {to}: {error}; the data stays on node {from}"
         )));
@@ -137,7 +140,8 @@ async fn move_volume(
 
 /// Shows the progress of a move until it has ended.
 async fn wait(connection: &Connection, id: u64) -> Result<GetVolumeMoveResponse, Error> {
-    let (mut control, progress) = (connection.control(), Progress::new());
+    let mut control = connection.control();
+    let progress = Progress::new();
     let mut answered_at = Instant::now();
     loop {
         match control.get_volume_move(GetVolumeMoveRequest { id }).await {
@@ -173,7 +177,8 @@ fn describe(view: &GetVolumeMoveResponse) -> Result<String, Error> {
             "copying changes".to_owned()
         }
         MovePhase::Copying => {
-            let (copied, total) = (report.copied_bytes, report.total_bytes);
+            let copied = report.copied_bytes;
+            let total = report.total_bytes;
             format!("{} of {}", human::size(copied), human::size(total))
         }
         MovePhase::Stopping => "stopping tasks and copying the last changes".to_owned(),

@@ -137,7 +137,7 @@ impl ContextStore {
     pub(crate) fn current(&self) -> Result<Option<String>, Error> {
         let path = self.dir.join("current");
         match read_bounded(&path) {
-            Ok(name) => Ok(Some(name.trim().to_owned()).filter(|it| !it.is_empty())),
+            Ok(name) => Ok(Some(name.trim().to_owned()).filter(|name| !name.is_empty())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(source) => Err(Error::File { path, source }),
         }

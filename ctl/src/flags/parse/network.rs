@@ -83,8 +83,7 @@ pub(crate) fn pools(flags: PoolFlags) -> Result<Vec<AddressPool>, String> {
 /// Parses `NAME=ADDRESS`.
 pub(crate) fn aux(text: &str) -> Result<(String, IpAddr), String> {
     let (name, address) = text.split_once('=').ok_or("it must be NAME=ADDRESS")?;
-    let parsed = address.parse();
-    let parsed = parsed.map_err(|_| format!("{address:?} is not a valid IP address"))?;
+    let parsed = address.parse().map_err(|_| format!("{address:?} is not a valid IP address"))?;
     Ok((name.to_owned(), parsed))
 }
 

@@ -27,7 +27,7 @@ impl wire::images_server::Images for Recorder {
         &self,
         request: Request<Streaming<wire::LoadRequest>>,
     ) -> GrpcResult<wire::LoadResponse> {
-        let chunks = request.into_inner().map(|message| message.map(|it| it.chunk));
+        let chunks = request.into_inner().map(|message| message.map(|message| message.chunk));
         self.receive(chunks.boxed()).await?;
         self.record("load".to_owned());
         let image = wire::load_response::Loaded {
@@ -46,7 +46,7 @@ impl wire::images_server::Images for Recorder {
     ) -> GrpcResult<wire::ImportResponse> {
         let mut messages = request.into_inner();
         let first = messages.message().await?.unwrap_or_default();
-        let chunks = messages.map(|message| message.map(|it| it.chunk));
+        let chunks = messages.map(|message| message.map(|message| message.chunk));
         self.receive(chunks.boxed()).await?;
         self.record(format!("import {} {:?}", first.name, first.changes));
         Ok(Response::new(wire::ImportResponse { id: "sha256:11".to_owned() }))

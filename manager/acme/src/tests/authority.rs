@@ -50,7 +50,8 @@ impl TestAuthority {
     }
 
     fn respond(&self, request: &Request<Bytes>) -> Response<Bytes> {
-        let (mut records, now) = (self.records(), self.system.now());
+        let mut records = self.records();
+        let now = self.system.now();
         records.requests.push(now);
         let response = Response::builder().header("Replay-Nonce", "nonce");
         if let Some(time) = records.outage {
@@ -60,8 +61,9 @@ impl TestAuthority {
         let payload: Value =
             serde_json::from_slice(&decode(&signed["payload"])).unwrap_or_default();
         let mut path = request.uri().path().split('/').skip(1);
-        let (resource, index) = (path.next().unwrap(), path.next().and_then(|it| it.parse().ok()));
-        let index = index.unwrap_or(records.orders.len());
+        let resource = path.next().unwrap();
+        let index =
+            path.next().and_then(|segment| segment.parse().ok()).unwrap_or(records.orders.len());
         let body = match records.handle(resource, index, &payload, now) {
             Value::String(text) => text,
             json => json.to_string(),
@@ -97,11 +99,13 @@ impl Records {
             "finalize" => {
                 let order = &mut self.orders[index];
                 assert_eq!(order.status, "ready");
-                (order.status, order.chain) = ("valid", sign(decode(&payload["csr"]), now));
+                order.status = "valid";
+                order.chain = sign(decode(&payload["csr"]), now);
             }
             _ => {}
         }
-        let (order, url) = (&self.orders[index], |name| format!("{URL}/{name}/{index}"));
+        let order = &self.orders[index];
+        let url = |name| format!("{URL}/{name}/{index}");
         let error = (order.status == "invalid").then(|| json!({"detail": "port 80 timed out"}));
         let challenge = json!({"type": "http-01", "url": url("challenge"), "token": "t", "status": "pending", "error": error});
         match resource {

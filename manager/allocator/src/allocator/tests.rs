@@ -139,12 +139,15 @@ fn allocations_are_unique() {
         world.settle();
         world.change_leader();
         let mut seen = BTreeSet::new();
-        let live = world.state.tasks();
-        let live = live.filter(|task| !task.status.state.is_terminal());
-        let tasks = live.flat_map(|task| &task.attachments);
-        let tasks = tasks.flat_map(|on| on.addresses.iter().map(|net| (on.network, net.addr())));
-        let vips = world.state.services().flat_map(|s| &s.endpoint.virtual_ips);
-        let vips = vips.map(|vip| (vip.network, vip.address.addr()));
+        let live = world.state.tasks().filter(|task| !task.status.state.is_terminal());
+        let tasks = live
+            .flat_map(|task| &task.attachments)
+            .flat_map(|on| on.addresses.iter().map(|net| (on.network, net.addr())));
+        let vips = world
+            .state
+            .services()
+            .flat_map(|s| &s.endpoint.virtual_ips)
+            .map(|vip| (vip.network, vip.address.addr()));
         for (network, address) in tasks.chain(vips) {
             assert!(seen.insert((network, address)), "{address} twice");
         }
@@ -224,7 +227,8 @@ fn allocated_ports_are_stable() {
     let mut world = World::new();
     world.create(ingress(9));
     let chosen = port(30_000, 80, PublishMode::Ingress);
-    let (auto, host) = (port(0, 81, PublishMode::Ingress), port(0, 82, PublishMode::Host));
+    let auto = port(0, 81, PublishMode::Ingress);
+    let host = port(0, 82, PublishMode::Host);
     world.create(service(1, &[], &[chosen.clone(), auto.clone(), host.clone()]));
     world.create(service(2, &[], std::slice::from_ref(&auto)));
     world.settle();

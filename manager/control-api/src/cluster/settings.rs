@@ -58,10 +58,11 @@ impl ControlApi {
         else {
             return Ok(None);
         };
-        let known = before.acme().filter(|it| {
-            (&it.acme_directory, &it.acme_root) == (&settings.acme_directory, &settings.acme_root)
+        let known = before.acme().filter(|acme| {
+            (&acme.acme_directory, &acme.acme_root)
+                == (&settings.acme_directory, &settings.acme_root)
         });
-        settings.acme_terms = known.map(|it| it.acme_terms.clone()).unwrap_or_default();
+        settings.acme_terms = known.map(|known| known.acme_terms.clone()).unwrap_or_default();
         if known.is_some() || settings.acme_directory.is_empty() {
             return Ok(None);
         }
@@ -173,7 +174,8 @@ mod tests {
 
     #[test]
     fn keys_depend_on_autolock_setting() {
-        let (open, locked) = (cluster(false, ""), cluster(true, "old"));
+        let open = cluster(false, "");
+        let locked = cluster(true, "old");
         let table = [
             ((&open, false, false, false), ("", 3, 5)),
             ((&open, false, false, true), ("", 3, 6)),

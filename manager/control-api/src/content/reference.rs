@@ -82,11 +82,11 @@ fn resolve_version(
     if *version == 0 {
         *version = newest;
     }
-    let exists = versions.iter().any(|it| it.number == *version);
+    let exists = versions.iter().any(|known| known.number == *version);
     if exists || has_driver && *version == newest {
         return Ok(());
     }
-    let versions: Vec<_> = versions.iter().map(|it| it.number.to_string()).collect();
+    let versions: Vec<_> = versions.iter().map(|version| version.number.to_string()).collect();
     Err(Error::Invalid(Invalid::new(
         format!("ContainerSpec.{kind}s[{name:?}].Version"),
         format!(

@@ -74,7 +74,7 @@ impl Fixture {
             version: read.meta.version,
             spec: read.spec.clone(),
             data: text.map(|text| self.sealed(&read.spec.name, text)),
-            services: services.map(|it| it.iter().map(|it| (*it).to_owned()).collect()),
+            services: services.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
         };
         self.api.update_secret(update).await
     }
@@ -96,7 +96,7 @@ async fn stored_secrets_are_encrypted() {
     let secret = f.stored("db");
     let key = f.api.store_key().await.unwrap();
     let version = &secret.versions[0];
-    assert!(!version.data.bytes().windows(7).any(|it| it == b"hunter2"));
+    assert!(!version.data.bytes().windows(7).any(|pair| pair == b"hunter2"));
     let id = types::secret::ContentId::Secret(secret.id);
     let context = types::secret::ContentKey { id, version: 1, task: None }.context();
     assert_eq!(key.open(&context, version.data.bytes()).unwrap().as_slice(), b"hunter2");
@@ -198,8 +198,7 @@ async fn updates_can_be_limited_to_services() {
     f.api.create_service(spec("other")).await.unwrap();
     let versions = || (f.version_of("one"), f.version_of("two"));
 
-    let unused = f.update_for(&secret, Some("b"), Some(&["other"])).await;
-    let unused = unused.unwrap_err().to_string();
+    let unused = f.update_for(&secret, Some("b"), Some(&["other"])).await.unwrap_err().to_string();
     assert_eq!(unused, r#"service "other" does not use secret "db""#);
     let unknown = f.update_for(&secret, Some("b"), Some(&["web"])).await;
     assert!(matches!(unknown, Err(Error::NotFound { .. })), "{unknown:?}");
@@ -242,7 +241,7 @@ async fn large_configs_get_new_versions() {
         config = f.api.update_config(update).await.unwrap().content;
     }
     let stored = f.api.get_config("app").unwrap();
-    let sizes: Vec<_> = stored.versions.iter().map(|it| it.data.len()).collect();
+    let sizes: Vec<_> = stored.versions.iter().map(|version| version.data.len()).collect();
     assert_eq!(sizes, [1_000_000; 4]);
 }
 

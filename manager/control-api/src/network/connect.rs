@@ -42,11 +42,12 @@ impl ControlApi {
         loop {
             let state = self.state();
             let (network, task) = find(&state, &requested.network, &requested.task)?;
-            let addresses = state.free_addresses(&network, task.id, &requested.addresses);
-            let addresses = addresses.map_err(|(reason, text)| match reason {
-                RefusalReason::Malformed => Invalid::new("IPAddress", text).into(),
-                _ => Error::Precondition(text),
-            })?;
+            let addresses = state.free_addresses(&network, task.id, &requested.addresses).map_err(
+                |(reason, text)| match reason {
+                    RefusalReason::Malformed => Invalid::new("IPAddress", text).into(),
+                    _ => Error::Precondition(text),
+                },
+            )?;
             let attachment = NetworkAttachment {
                 network: network.id,
                 addresses,
@@ -144,7 +145,10 @@ mod tests {
 
     async fn outcome(fixture: &Fixture, task: &str, addresses: &[&str]) -> String {
         let attachment = fixture.api.connect_network(&requested(task, addresses)).await;
-        attachment.map_or_else(|error| error.to_string(), |it| it.addresses[0].to_string())
+        attachment.map_or_else(
+            |error| error.to_string(),
+            |attachment| attachment.addresses[0].to_string(),
+        )
     }
 
     #[tokio::test]

@@ -97,9 +97,10 @@ pub(super) fn of(state: &State, network: &Arc<Network>) -> NetworkView {
         free: state.allocations().free(network, subnet),
     });
     let needs_subnet = network.subnets.is_empty() && network.spec.driver.is_global();
-    let exhaustion = match needs_subnet {
-        true => store::subnets::choose(state, network).err().map(|error| error.to_string()),
-        false => state.allocations().exhaustion(network),
+    let exhaustion = if needs_subnet {
+        store::subnets::choose(state, network).err().map(|error| error.to_string())
+    } else {
+        state.allocations().exhaustion(network)
     };
     let problem = exhaustion.or_else(|| conflict(state, network)).unwrap_or_default();
     NetworkView {

@@ -38,7 +38,8 @@ impl ControlApi {
     /// Returns the member with this ID or name.
     pub(super) fn undeclared_member(&self, state: &State, key: &str) -> Option<Arc<Node>> {
         let is_named = |node: &Arc<Node>| {
-            let hostname = node.description.as_ref().map(|it| it.hostname.as_str());
+            let hostname =
+                node.description.as_ref().map(|description| description.hostname.as_str());
             node.id.as_str() == key || hostname == Some(key)
         };
         self.undeclared_members(state).into_iter().find(is_named)
@@ -46,7 +47,7 @@ impl ControlApi {
 
     /// Removes such a member from the Raft group.
     pub(super) async fn remove_undeclared(&self, node: &Node) -> Result<NodeId, Error> {
-        let member = node.manager_status.as_ref().map_or(0, |it| it.raft_id);
+        let member = node.manager_status.as_ref().map_or(0, |status| status.raft_id);
         let removed = self.status.remove_member(member).await;
         removed.map_err(Error::Precondition)?;
         Ok(node.id)

@@ -38,11 +38,11 @@ pub(crate) fn changes(old: Option<&Object>, new: &Object, state: &State) -> Vec<
 
 fn spec(object: &Object) -> Value {
     match object {
-        Object::Node(it) => json(&it.spec),
-        Object::Service(it) => json(&it.spec),
-        Object::Secret(it) => with_version(&it.spec, it.newest()),
-        Object::Config(it) => with_version(&it.spec, it.newest()),
-        Object::Network(it) => json(&it.spec),
+        Object::Node(node) => json(&node.spec),
+        Object::Service(service) => json(&service.spec),
+        Object::Secret(secret) => with_version(&secret.spec, secret.newest()),
+        Object::Config(config) => with_version(&config.spec, config.newest()),
+        Object::Network(network) => json(&network.spec),
         Object::Task(_) | Object::Cluster(_) | Object::Stack(_) | Object::Certificate(_) => {
             Value::Null
         }
@@ -81,8 +81,8 @@ fn name_networks(value: &mut Value, state: &State) {
                 text.clone_from(&network.spec.name);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(|it| name_networks(it, state)),
-        Value::Object(fields) => fields.values_mut().for_each(|it| name_networks(it, state)),
+        Value::Array(items) => items.iter_mut().for_each(|item| name_networks(item, state)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| name_networks(field, state)),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
@@ -96,7 +96,7 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>)
             let removed = before.keys().filter(|key| !after.contains_key(*key));
             for key in after.keys().chain(removed) {
                 let inner = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-                let [old, new] = [old, new].map(|it| it.get(key).unwrap_or(&Value::Null));
+                let [old, new] = [old, new].map(|object| object.get(key).unwrap_or(&Value::Null));
                 compare(&inner, old, new, changes);
             }
         }
@@ -105,8 +105,8 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>)
             compare(path, &Value::Object(serde_json::Map::new()), new, changes);
         }
         (Value::Array(before), Value::Array(after)) => {
-            let removed: Vec<_> = before.iter().filter(|it| !after.contains(it)).collect();
-            let added: Vec<_> = after.iter().filter(|it| !before.contains(it)).collect();
+            let removed: Vec<_> = before.iter().filter(|item| !after.contains(item)).collect();
+            let added: Vec<_> = after.iter().filter(|item| !before.contains(item)).collect();
             match (&removed[..], &added[..]) {
                 // Only the order or the number of equal entries differs.
                 ([], []) => changes.push(change(path, Some(old), Some(new))),
@@ -115,8 +115,8 @@ fn compare(path: &str, old: &Value, new: &Value, changes: &mut Vec<FieldChange>)
                     compare(path, old, new, changes);
                 }
                 (removed, added) => {
-                    changes.extend(removed.iter().map(|it| change(path, Some(it), None)));
-                    changes.extend(added.iter().map(|it| change(path, None, Some(it))));
+                    changes.extend(removed.iter().map(|item| change(path, Some(item), None)));
+                    changes.extend(added.iter().map(|item| change(path, None, Some(item))));
                 }
             }
         }

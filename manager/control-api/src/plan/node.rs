@@ -21,7 +21,8 @@ impl ControlApi {
     ) -> Result<ChangePlan, Error> {
         let system = self.system.clone();
         background::blocking(move || {
-            let (id, mut ids) = (node.id, system.random());
+            let id = node.id;
+            let mut ids = system.random();
             let mut simulation = Simulation::new(&state, system.now(), &mut ids);
             let globals = state.services().filter(|service| service.spec.mode.is_global());
             globals.for_each(|service| simulation.include(service));
@@ -32,8 +33,10 @@ impl ControlApi {
                 .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
             let objects = objects(&state, &changed, &actions);
             let after = simulation.run();
-            let on_node = state.tasks_on_node(id).chain(after.tasks_on_node(id));
-            let on_node = on_node.filter_map(|task| state.service(task.service_id));
+            let on_node = state
+                .tasks_on_node(id)
+                .chain(after.tasks_on_node(id))
+                .filter_map(|task| state.service(task.service_id));
             let services: BTreeMap<ServiceId, _> =
                 on_node.map(|service| (service.id, service)).collect();
             let mut plan = tasks(&state, &after, &services.keys().copied().collect(), objects);

@@ -69,7 +69,8 @@ impl<'a> Simulation<'a> {
     /// Runs until nothing changes, and returns the last state.
     pub(super) fn run(mut self) -> State {
         for _ in 0..ROUNDS_MAX {
-            let (mut is_settled, mut wake_at) = (true, None::<Timestamp>);
+            let mut is_settled = true;
+            let mut wake_at = None::<Timestamp>;
             for index in 0..self.planners.len() {
                 let plan = self.planners[index].plan(&mut PlanContext {
                     state: &self.state,
@@ -102,10 +103,11 @@ impl<'a> Simulation<'a> {
     /// Promotes the trials that the change starts or continues. Returns false if none waits.
     fn pass_steps(&mut self) -> bool {
         let services = self.tried.iter().filter_map(|id| self.state.service(*id));
-        let waiting =
-            services.filter(|it| it.trial.is_some_and(|trial| trial.state == TrialState::Waiting));
+        let waiting = services.filter(|service| {
+            service.trial.is_some_and(|trial| trial.state == TrialState::Waiting)
+        });
         let promoted = waiting.filter_map(|service| service.promoted(false, self.now));
-        let actions: Vec<_> = promoted.map(|it| Action::Update(it.into())).collect();
+        let actions: Vec<_> = promoted.map(|service| Action::Update(service.into())).collect();
         !actions.is_empty() && self.apply(actions).is_ok()
     }
 
@@ -129,7 +131,7 @@ impl<'a> Simulation<'a> {
             Object::Task(task) => drop(self.services.insert(task.service_id)),
             _ => {}
         }
-        self.planners.iter_mut().for_each(|it| it.observe(change));
+        self.planners.iter_mut().for_each(|planner| planner.observe(change));
     }
 
     /// The reports of the nodes.

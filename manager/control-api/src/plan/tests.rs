@@ -23,8 +23,7 @@ async fn cluster() -> (Fixture, Arc<types::Service>) {
             Resources { nano_cpus: 4_000_000_000, memory_bytes: 8 << 30, ..Resources::default() };
         fixture.act(store::Action::Update(node.into())).await;
     }
-    let web = fixture.api.create_service(replicas(3)).await;
-    let web = web.unwrap().service;
+    let web = fixture.api.create_service(replicas(3)).await.unwrap().service;
     for slot in 1..=3 {
         let number = u128::from(slot);
         let running = TaskState::Running;
@@ -58,7 +57,9 @@ fn tasks(plan: &ChangePlan) -> Vec<String> {
 fn fields(plan: &ChangePlan) -> Vec<String> {
     let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
     let fields = plan.objects[0].fields.iter();
-    fields.map(|it| format!("{}: {} -> {}", it.field, value(&it.old), value(&it.new))).collect()
+    fields
+        .map(|field| format!("{}: {} -> {}", field.field, value(&field.old), value(&field.new)))
+        .collect()
 }
 
 #[tokio::test]
@@ -77,8 +78,8 @@ async fn updates_list_changed_fields_and_tasks() {
         let container = &mut Arc::make_mut(&mut spec.task).container;
         container.image = "web:2".into();
         container.env = vec!["A=1".to_owned()];
-    });
-    let changed = changed.await;
+    })
+    .await;
     assert_eq!(
         fields(&changed),
         [
@@ -92,7 +93,7 @@ async fn updates_list_changed_fields_and_tasks() {
     let planned = tasks(&changed);
     assert_eq!(planned.len(), 6, "{planned:?}");
     for line in stopped {
-        assert!(planned.iter().any(|it| it == line), "{planned:?}");
+        assert!(planned.iter().any(|shown| shown == line), "{planned:?}");
     }
 
     let same = plan(&fixture, |_| {}).await;
@@ -112,10 +113,10 @@ async fn tasks_without_a_node_have_a_reason() {
     let mut api = replicas(3);
     api.name = "api".to_owned();
     large(&mut api);
-    let created = fixture.api.plan_creation(api, ImageOptions::default());
-    let created = created.await.unwrap();
+    let created = fixture.api.plan_creation(api, ImageOptions::default()).await.unwrap();
     assert_eq!(created.objects[0].effect, ObjectEffect::Create);
-    let waiting: Vec<_> = created.tasks.iter().filter(|it| it.effect == TaskEffect::Wait).collect();
+    let waiting: Vec<_> =
+        created.tasks.iter().filter(|task| task.effect == TaskEffect::Wait).collect();
     assert_eq!((created.tasks.len(), waiting.len()), (3, 1));
     let reason = &waiting[0].reason;
     assert!(reason.contains("insufficient resources"), "{reason}");

@@ -24,19 +24,19 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
     if spec.mode.is_job() {
         return Some("a job cannot have routes".to_owned());
     }
-    if let Some(network) = spec.task.networks.iter().find(|it| it.target.is_exclusive()) {
+    if let Some(network) = spec.task.networks.iter().find(|network| network.target.is_exclusive()) {
         return Some(format!("proxies cannot reach tasks on network {}", network.target));
     }
-    let (known, stable) =
-        (stored.map(|it| it.spec.routes()).unwrap_or_default(), service.stable_spec().routes());
-    let has_authority = state.cluster().is_some_and(|it| it.acme().is_some());
+    let known = stored.map(|stored| stored.spec.routes()).unwrap_or_default();
+    let stable = service.stable_spec().routes();
+    let has_authority = state.cluster().is_some_and(|cluster| cluster.acme().is_some());
     spec.routes().iter().find_map(|route| match &route.tls {
         Tls::Auto if !has_authority && !known.contains(route) => Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME")),
         Tls::Secret(name) if state.secret_by_name(name).is_none() => Some(match spec.labels.get(STACK_LABEL) {
             Some(stack) => format!("secret {name} not found; the names of this stack's secrets start with {stack}_"),
             None => format!("secret {name} not found"),
         }),
-        _ if service.open_trial().is_some() && stable.iter().all(|it| it.port != route.port && !it.has_name_of(route)) => Some(format!(
+        _ if service.open_trial().is_some() && stable.iter().all(|known| known.port != route.port && !known.has_name_of(route)) => Some(format!(
             "the stable tasks have no route to port {}: add it in an update of its own, or remove the steps",
             route.port
         )),
@@ -47,7 +47,8 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
 /// The certificate in the secret of a route.
 pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
     // The plan of a first secret has a key of its own.
-    let key = state.cluster().and_then(|it| StoreKey::try_from(it.content_key.bytes()).ok());
+    let key =
+        state.cluster().and_then(|cluster| StoreKey::try_from(cluster.content_key.bytes()).ok());
     let (Tls::Secret(name), Some(key)) = (&route.tls, key) else {
         return Ok(None);
     };
@@ -99,8 +100,8 @@ pub(crate) fn new_content(
 
 /// The warning for the first HTTPS route.
 pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
-    let is_first = spec.routes().iter().any(|it| it.tls != Tls::Off)
-        && state.routes().all(|(it, _)| it.tls == Tls::Off);
+    let is_first = spec.routes().iter().any(|route| route.tls != Tls::Off)
+        && state.routes().all(|(route, _)| route.tls == Tls::Off);
     (is_first && !state.ingress()?.spec.encrypted).then(|| {
         "HTTPS ends at the proxy: between nodes, requests are plaintext unless the ingress network is encrypted".to_owned()
     })
@@ -125,7 +126,9 @@ pub(crate) fn settings(settings: &RouteSettings) -> Result<(), Invalid> {
             format!("there can be at most {LIST_MAX} constraints and {LIST_MAX} trusted proxies"),
         ));
     }
-    if let Some(constraint) = settings.constraints.iter().find(|it| !it.has_known_key()) {
+    if let Some(constraint) =
+        settings.constraints.iter().find(|constraint| !constraint.has_known_key())
+    {
         let problem = format!(
             "{:?} is no constraint such as node.role==manager or node.labels.edge==true",
             constraint.to_string()

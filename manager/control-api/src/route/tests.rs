@@ -55,7 +55,8 @@ fn refused<T>(result: Result<T, Error>, problem: &str) {
 async fn set_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error> {
     let mut cluster = fixture.api.cluster()?;
     let proxy = &mut cluster.spec.routes.get_or_insert_default().proxy;
-    (proxy.http_port, proxy.https_port) = (http, https);
+    proxy.http_port = http;
+    proxy.https_port = https;
     let spec = Some((cluster.spec, cluster.meta.version));
     fixture.api.update_cluster(ClusterUpdate { spec, ..ClusterUpdate::default() }).await.map(drop)
 }
@@ -95,7 +96,8 @@ async fn conflicting_routes_are_refused_with_their_owner() {
 #[tokio::test]
 async fn routes_use_other_ports_beside_traefik() {
     let fixture = upgraded().await;
-    let (api, web) = (&fixture.api, labeled("web", ROUTE, "a.test,tls=off"));
+    let api = &fixture.api;
+    let web = labeled("web", ROUTE, "a.test,tls=off");
     api.create_service(publishing("traefik", 80)).await.unwrap();
     refused(api.create_service(web.clone()).await, "service traefik");
     set_ports(&fixture, 81, 444).await.unwrap();

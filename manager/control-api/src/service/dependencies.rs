@@ -17,9 +17,10 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
         let name = &dependency.service;
         let invalid = |problem| Err(Invalid::new("DependsOn", problem).into());
         let Some(other) = state.service_by_name(name).filter(|_| *name != spec.name) else {
-            match dependency.required && *name != spec.name {
-                true => return Err(key::not_found(Kind::Service, name)),
-                false => continue,
+            if dependency.required && *name != spec.name {
+                return Err(key::not_found(Kind::Service, name));
+            } else {
+                continue;
             }
         };
         let problem = match dependency.condition {
@@ -35,11 +36,11 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
         };
         return invalid(format!("service {name} {problem}"));
     }
-    let stored = |name: &str| state.service_by_name(name).map(|it| &*it.spec.depends_on);
-    check_cycle(&spec.name, |name| match name == spec.name {
-        true => Some(&spec.depends_on),
-        false => stored(name),
-    })
+    let stored = |name: &str| state.service_by_name(name).map(|service| &*service.spec.depends_on);
+    check_cycle(
+        &spec.name,
+        |name| if name == spec.name { Some(&spec.depends_on) } else { stored(name) },
+    )
 }
 
 /// Checks that a service does not depend on itself. `of` returns the dependencies of a service.
@@ -68,7 +69,7 @@ pub(crate) fn check_cycle<'s>(
 
 fn has_no_healthcheck(service: &Service) -> bool {
     let check = service.spec.task.container.healthcheck.as_ref();
-    check.is_some_and(|check| check.test.first().is_some_and(|it| it == "NONE"))
+    check.is_some_and(|check| check.test.first().is_some_and(|word| word == "NONE"))
 }
 
 fn is_endless(service: &Service) -> bool {
@@ -81,9 +82,9 @@ pub(crate) fn restarted(state: &State, updated: &str) -> impl Iterator<Item = Se
     let mut restarted: Vec<&Arc<Service>> = vec![];
     let mut updated = vec![updated];
     while let Some(name) = updated.pop() {
-        let follows = |it: &&Arc<Service>| {
-            let mut dependencies = it.spec.depends_on.iter();
-            dependencies.any(|it| it.restart && it.service == name)
+        let follows = |other: &&Arc<Service>| {
+            let mut dependencies = other.spec.depends_on.iter();
+            dependencies.any(|dependency| dependency.restart && dependency.service == name)
         };
         for service in state.services().filter(follows) {
             if !restarted.iter().any(|known| known.id == service.id) {
@@ -133,8 +134,7 @@ mod tests {
             let error = api.create_service(spec).await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-        let error = update(&fixture, depending("db", &["web"])).await.unwrap_err();
-        let error = error.to_string();
+        let error = update(&fixture, depending("db", &["web"])).await.unwrap_err().to_string();
         assert!(error.contains("db → web → api → db"), "{error}");
 
         let mut optional = depending("new", &["cache"]);

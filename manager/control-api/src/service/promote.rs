@@ -41,7 +41,11 @@ impl ControlApi {
                 None => format!("nothing found in stack: {name}"),
             }));
         }
-        if self.stack_history(name)?.last().is_some_and(|it| it.outcome == Outcome::Failed) {
+        if self
+            .stack_history(name)?
+            .last()
+            .is_some_and(|deployment| deployment.outcome == Outcome::Failed)
+        {
             return Err(Error::Precondition(format!(
                 "the deployment of stack {name} has failed: see `swarmctl stack ps {name}`, then roll it back, or \
                  promote single services with `swarmctl service promote`"
@@ -58,9 +62,11 @@ impl ControlApi {
         let mut tries = 0;
         loop {
             let state = self.state();
-            let actions = read.iter().map(|it| self.promotion(&state, it, skips_all));
+            let actions = read.iter().map(|service| self.promotion(&state, service, skips_all));
             match self.propose(actions.collect::<Result<_, _>>()?).await {
-                Ok(_) => return read.iter().map(|it| self.stored_service(it.id)).collect(),
+                Ok(_) => {
+                    return read.iter().map(|service| self.stored_service(service.id)).collect();
+                }
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
                 Err(error) => return Err(error),
             }
@@ -90,7 +96,7 @@ impl ControlApi {
 
 /// The services of a stack.
 pub(crate) fn of_stack<'s>(state: &'s State, name: &str) -> impl Iterator<Item = &'s Arc<Service>> {
-    state
-        .services()
-        .filter(move |it| it.spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name))
+    state.services().filter(move |service| {
+        service.spec.labels.get(STACK_LABEL).is_some_and(|stack| stack == name)
+    })
 }

@@ -38,7 +38,8 @@ impl ControlApi {
         keys: Vec<String>,
         dry_run: bool,
     ) -> Result<RebalancePlan, Error> {
-        let (state, now) = (self.state(), self.system.now());
+        let state = self.state();
+        let now = self.system.now();
         let (plan, services) = background::blocking(move || plan(&state, &keys, now)).await?;
         if !dry_run && !services.is_empty() {
             self.require_level(RELEASE_LEVEL).await?;
@@ -51,7 +52,9 @@ impl ControlApi {
 
     async fn request_moves(&self, id: ServiceId) -> Result<(), Error> {
         let mut tries = 0;
-        while let Some(mut service) = self.state().service(id).map(|it| Service::clone(it)) {
+        while let Some(mut service) =
+            self.state().service(id).map(|service| Service::clone(service))
+        {
             service.rebalancing = service.rebalancing.requested();
             match self.propose(vec![Action::Update(service.into())]).await {
                 Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
@@ -68,11 +71,15 @@ fn plan(
     keys: &[String],
     now: Timestamp,
 ) -> Result<(RebalancePlan, BTreeSet<ServiceId>), Error> {
-    let named = keys.iter().map(|key| Ok(key::service(state, key)?.id));
-    let named = named.collect::<Result<BTreeSet<_>, Error>>()?;
-    let (mut plan, mut services) = (RebalancePlan::default(), vec![]);
+    let named = keys
+        .iter()
+        .map(|key| Ok(key::service(state, key)?.id))
+        .collect::<Result<BTreeSet<_>, Error>>()?;
+    let mut plan = RebalancePlan::default();
+    let mut services = vec![];
     for service in state.services() {
-        let (name, obstacle) = (&service.spec.name, scheduler::rebalancing_obstacle(service));
+        let name = &service.spec.name;
+        let obstacle = scheduler::rebalancing_obstacle(service);
         match obstacle {
             _ if named.is_empty() => match obstacle.or_else(|| needs_name(service, now)) {
                 Some(reason) => drop(plan.skipped.insert(name.clone(), reason)),

@@ -22,7 +22,7 @@ pub(crate) fn check(
     let spec = &service.spec;
     for (key, value) in &spec.labels {
         // An earlier version may have stored the label for another program.
-        let is_known = stored.is_some_and(|it| it.spec.labels.get(key) == Some(value));
+        let is_known = stored.is_some_and(|stored| stored.spec.labels.get(key) == Some(value));
         let problem = match key.as_str() {
             ROUTE if spec.has_routes() => crate::route::check::routes(state, stored, service),
             _ if needs_route(key, spec) && !spec.has_routes() => {
@@ -43,10 +43,12 @@ pub(crate) fn check(
         }
     }
     let starts = |has: fn(&Service) -> bool| has(service) && !stored.is_some_and(has);
-    if starts(|it| it.open_trial().is_some()) || starts(|it| it.scaling.is_some()) {
+    if starts(|service| service.open_trial().is_some())
+        || starts(|service| service.scaling.is_some())
+    {
         check_nodes(state, RELEASE_LEVEL)?;
     }
-    if starts(|it| it.spec.has_routes()) {
+    if starts(|service| service.spec.has_routes()) {
         check_nodes(state, ROUTE_LEVEL)?;
     }
     Ok(())
@@ -57,7 +59,7 @@ fn needs_route(key: &str, spec: &ServiceSpec) -> bool {
         UPDATE_STEPS => spec.update_steps().iter().any(|step| step.shadow > 0),
         UPDATE_MATCH => !spec.update_matches().is_empty(),
         UPDATE_MAX_ERROR_RATE => spec.max_error_rate().is_some(),
-        AUTOSCALE => spec.autoscale().is_some_and(|it| it.nano_rps > 0),
+        AUTOSCALE => spec.autoscale().is_some_and(|autoscale| autoscale.nano_rps > 0),
         _ => false,
     }
 }
@@ -68,7 +70,8 @@ fn mode(spec: &ServiceSpec) -> Option<String> {
 }
 
 fn steps(service: &Service) -> Option<String> {
-    let (spec, ports) = (&service.spec, &service.spec.endpoint.ports);
+    let spec = &service.spec;
+    let ports = &service.spec.endpoint.ports;
     if let Some(port) = ports.iter().find(|port| port.mode == PublishMode::Host) {
         return Some(format!(
             "port {} is published in host mode, but only ingress mode divides connections",
@@ -93,7 +96,8 @@ fn steps(service: &Service) -> Option<String> {
     }
     let stable = &service.stable_spec().endpoint.ports;
     let target = |port: &PublishedPort| (port.target_port, port.protocol, port.mode);
-    let new = ports.iter().find(|port| !stable.iter().any(|it| target(it) == target(port)))?;
+    let new =
+        ports.iter().find(|port| !stable.iter().any(|known| target(known) == target(port)))?;
     Some(format!(
         "the stable tasks do not have the target port {}: publish it in an update of its own, or remove the steps",
         new.target_port
@@ -138,8 +142,9 @@ fn rebalance(spec: &ServiceSpec) -> Option<String> {
 
 /// Nodes of earlier versions ignore shares and routes, and report no load.
 pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
-    let mut nodes =
-        state.nodes().filter(|it| it.status.state != NodeState::Down && it.description.is_some());
+    let mut nodes = state
+        .nodes()
+        .filter(|node| node.status.state != NodeState::Down && node.description.is_some());
     let features = if level == ROUTE_LEVEL { "routes" } else { "update steps and autoscaling" };
     match nodes.find(|node| !supports(node, level)) {
         None => Ok(()),

@@ -66,15 +66,16 @@ impl ControlApi {
     pub(crate) fn update_actions(&self, changed: Service) -> Vec<Action> {
         let state = self.state();
         // During a trial, the others already wait for their restart.
-        let stored = state.service(changed.id).filter(|it| it.open_trial().is_none());
-        let restarts = stored.is_some_and(|it| !it.spec.task.is_same_work(&changed.spec.task));
+        let stored = state.service(changed.id).filter(|service| service.open_trial().is_none());
+        let restarts =
+            stored.is_some_and(|stored| !stored.spec.task.is_same_work(&changed.spec.task));
         let mut services = vec![];
         if restarts {
             services.extend(dependencies::restarted(&state, &changed.spec.name));
         }
         services.push(changed);
         let services = services.into_iter();
-        services.map(|it| Action::Update(Object::from(it))).collect()
+        services.map(|service| Action::Update(Object::from(service))).collect()
     }
 
     /// Validates an update. Returns the changed service, and warnings.
@@ -118,8 +119,8 @@ impl ControlApi {
         let ignored = (requested != stored.spec.mode && requested != changed.spec.mode).then(|| {
             format!("service {} scales automatically, so the number of replicas is ignored: change min and max in its label {AUTOSCALE}", stored.spec.name)
         });
-        let warnings = validate::warnings(&changed.spec).into_iter();
-        let warnings = warnings
+        let warnings = validate::warnings(&changed.spec)
+            .into_iter()
             .chain(warning)
             .chain(ignored)
             .chain(crate::route::check::warning(&state, &changed.spec))
@@ -165,7 +166,8 @@ fn with_running_version(
     new: &ServiceSpec,
     now: Timestamp,
 ) -> Service {
-    let (rollout, task) = (stored.rollout(), &stored.spec.task);
+    let rollout = stored.rollout();
+    let task = &stored.spec.task;
     let proof = match stored.fallback() {
         _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
         // Nothing is better than the first version.
@@ -182,10 +184,11 @@ fn with_running_version(
         Some(_) => None,
     };
     let has_run = |time| {
-        state.tasks_of_service(stored.id).any(|it| {
-            it.status.state == TaskState::Running
-                && (it.spec == *task || stored.fallback().is_none() && it.spec.is_only_behind(task))
-                && it.status.applied_at.plus(time) <= now
+        state.tasks_of_service(stored.id).any(|running| {
+            running.status.state == TaskState::Running
+                && (running.spec == *task
+                    || stored.fallback().is_none() && running.spec.is_only_behind(task))
+                && running.status.applied_at.plus(time) <= now
         })
     };
     let mut service = stored.clone();

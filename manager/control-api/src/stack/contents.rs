@@ -20,7 +20,8 @@ impl Draft<'_> {
     ) {
         self.attempt(Id::KIND, &spec.name, |draft| {
             let Some(stored) = Id::named(&draft.state, &spec.name).cloned() else {
-                let (api, state) = (draft.api, &draft.state);
+                let api = draft.api;
+                let state = &draft.state;
                 let new = api.new_content::<Id>(state, spec.clone(), plain, vault)?;
                 return draft.create(Id::object(Arc::new(new)));
             };
@@ -71,14 +72,14 @@ impl Draft<'_> {
     /// Selects the versions that belong to the files, which are not the newest ones after a rollback.
     pub(super) fn select_versions(&self, container: &mut ContainerSpec) {
         let state = &self.state;
-        for reference in container.secrets.iter_mut().filter(|it| it.version == 0) {
+        for reference in container.secrets.iter_mut().filter(|secret| secret.version == 0) {
             let secret = state.secret_by_name(&reference.secret_name);
-            let version = secret.and_then(|it| self.versions.get(&it.id.into()));
+            let version = secret.and_then(|secret| self.versions.get(&secret.id.into()));
             reference.version = version.copied().unwrap_or_default();
         }
-        for reference in container.configs.iter_mut().filter(|it| it.version == 0) {
+        for reference in container.configs.iter_mut().filter(|config| config.version == 0) {
             let config = state.config_by_name(&reference.config_name);
-            let version = config.and_then(|it| self.versions.get(&it.id.into()));
+            let version = config.and_then(|config| self.versions.get(&config.id.into()));
             reference.version = version.copied().unwrap_or_default();
         }
     }

@@ -49,12 +49,15 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     let old = Object::from(stored.clone());
     if spec != stored.spec {
         let new = Object::from(Network { spec, ..Network::clone(&stored) });
-        let fields = fields::changes(Some(&old), &new, &draft.state).into_iter();
-        let fields = fields.map(|it| {
-            let [old, new] = [it.old, it.new].map(|it| it.unwrap_or_else(|| "not set".to_owned()));
-            format!("{} is {old}, and {new} in the files", it.field)
-        });
-        let fields = fields.collect::<Vec<_>>().join("; ");
+        let fields = fields::changes(Some(&old), &new, &draft.state)
+            .into_iter()
+            .map(|change| {
+                let [old, new] = [change.old, change.new]
+                    .map(|value| value.unwrap_or_else(|| "not set".to_owned()));
+                format!("{} is {old}, and {new} in the files", change.field)
+            })
+            .collect::<Vec<_>>()
+            .join("; ");
         return Err(Error::Precondition(format!(
             "the settings of an existing network cannot change ({fields}): use another name for the \
              network, or remove the stack first"
@@ -77,8 +80,8 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
         |service| &service.spec,
         |draft, service| deploy_service(draft, inputs, service),
     );
-    let names = failed.iter().map(|(it, _)| (Kind::Service, it.spec.name.clone()));
-    let others = draft.problems.iter().map(|it| (it.kind, it.name.clone()));
+    let names = failed.iter().map(|(service, _)| (Kind::Service, service.spec.name.clone()));
+    let others = draft.problems.iter().map(|problem| (problem.kind, problem.name.clone()));
     let invalid: BTreeSet<_> = names.chain(others).collect();
     for (service, error) in failed {
         let found = match &error {
@@ -102,9 +105,10 @@ fn deploy_service(
     let mut spec = input.spec.clone();
     let stored = draft.state.service_by_name(&spec.name).cloned();
     let mut dependencies = spec.depends_on.iter();
-    let restarts = dependencies.any(|it| it.restart && draft.replaced.contains(&it.service));
+    let restarts = dependencies
+        .any(|dependency| dependency.restart && draft.replaced.contains(&dependency.service));
     let task = Arc::make_mut(&mut spec.task);
-    input.image.apply(task, stored.as_ref().map(|it| &it.spec));
+    input.image.apply(task, stored.as_ref().map(|stored| &stored.spec));
     draft.select_versions(&mut task.container);
     draft.changes.warnings.extend(validate::warnings(&spec));
     draft.changes.warnings.extend(crate::route::check::warning(&draft.state, &spec));

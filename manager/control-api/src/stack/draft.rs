@@ -88,7 +88,7 @@ impl<'a> Draft<'a> {
             problems: vec![],
             versions: BTreeMap::new(),
             replaced: BTreeSet::new(),
-            leaving: known.map_or_else(Vec::new, |it| it.leaving.clone()),
+            leaving: known.map_or_else(Vec::new, |known| known.leaving.clone()),
             restores: None,
             keeps_previous: true,
             before,
@@ -142,7 +142,8 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn remove(&mut self, object: &Object) -> Result<(), Error> {
-        let (id, version) = (object.id(), None);
+        let id = object.id();
+        let version = None;
         self.act(Action::Remove { id, version })?;
         self.report(object, ObjectEffect::Remove);
         Ok(())
@@ -238,9 +239,9 @@ impl<'a> Draft<'a> {
         plan: &impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
         loop {
-            let attempts = pending.iter().map(|it| (*it, plan(self, it)));
-            let failed = attempts.filter_map(|(it, result)| Some((it, result.err()?)));
-            let failed: Vec<_> = failed.collect();
+            let attempts = pending.iter().map(|item| (*item, plan(self, item)));
+            let failed: Vec<_> =
+                attempts.filter_map(|(item, result)| Some((item, result.err()?))).collect();
             if failed.len() == pending.len() {
                 return failed;
             }
@@ -293,7 +294,8 @@ impl<'a> Draft<'a> {
             ObjectId::Config(id) => ContentId::Config(id),
             _ => return None,
         };
-        let uses = |spec: &ServiceSpec| spec.task.container.contents().any(|it| it.id == id);
+        let uses =
+            |spec: &ServiceSpec| spec.task.container.contents().any(|content| content.id == id);
         let service = of_stack(&self.state, &self.stack).find(|service| {
             service.spec.update_config.failure_action == FailureAction::Rollback
                 && service.phase() == Phase::Rolling
@@ -372,19 +374,19 @@ impl<'a> Draft<'a> {
 
 /// The objects of this kind that belong to a stack.
 pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
-    let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|it| it == stack);
+    let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|value| value == stack);
     match kind {
         Kind::Service => of_stack(state, stack).cloned().map(Object::Service).collect(),
         Kind::Network => {
-            let members = state.networks().filter(|it| is_member(&it.spec.labels));
+            let members = state.networks().filter(|network| is_member(&network.spec.labels));
             members.cloned().map(Object::Network).collect()
         }
         Kind::Secret => {
-            let members = state.secrets().filter(|it| is_member(&it.spec.labels));
+            let members = state.secrets().filter(|secret| is_member(&secret.spec.labels));
             members.cloned().map(Object::Secret).collect()
         }
         Kind::Config => {
-            let members = state.configs().filter(|it| is_member(&it.spec.labels));
+            let members = state.configs().filter(|config| is_member(&config.spec.labels));
             members.cloned().map(Object::Config).collect()
         }
         Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack | Kind::Certificate => vec![],

@@ -31,7 +31,7 @@ impl ControlApi {
             |entry: &Entry| self.deployment_view(entry, store::decode_changes(&entry.deployment));
         let mut views: Vec<_> = entries.iter().map(view).collect();
         let trials = of_stack(&state, name)
-            .filter_map(|it| Some(format!("{} {}", it.spec.name, it.trial_position()?)));
+            .filter_map(|stack| Some(format!("{} {}", stack.spec.name, stack.trial_position()?)));
         if let Some(present) = views.last_mut() {
             present.trial = trials.collect::<Vec<_>>().join(", ");
         }

@@ -41,7 +41,7 @@ impl ImageChoice {
             (Self::Stored, None) => return,
         };
         // Only a registry knows the platforms. While it does not respond, the same image is no change.
-        let same = stored.filter(|it| it.task.container.image == from.container.image);
+        let same = stored.filter(|stored| stored.task.container.image == from.container.image);
         let from = same.map_or(from, |stored| &stored.task);
         task.container.image.clone_from(&from.container.image);
         task.placement.platforms.clone_from(&from.placement.platforms);
@@ -58,17 +58,22 @@ impl ControlApi {
         let is_same = |spec: &ServiceSpec| {
             let stored = state.service_by_name(&spec.name);
             let label = |spec: &ServiceSpec| spec.labels.get(STACK_IMAGE_LABEL).cloned();
-            stored.is_some_and(|it| label(&it.spec).is_some() && label(&it.spec) == label(spec))
+            stored.is_some_and(|stored| {
+                label(&stored.spec).is_some() && label(&stored.spec) == label(spec)
+            })
         };
         let is_kept = |spec: &ServiceSpec| request.images != ResolveImages::Always && is_same(spec);
-        let unresolved = services.iter().filter(|spec| !is_kept(spec));
-        let unresolved: BTreeMap<_, _> = unresolved.map(|spec| (image_of(spec), spec)).collect();
+        let unresolved: BTreeMap<_, _> = services
+            .iter()
+            .filter(|spec| !is_kept(spec))
+            .map(|spec| (image_of(spec), spec))
+            .collect();
         let mut answers = vec![];
         for (image, spec) in unresolved {
             answers.push(async move { (image, self.resolve_one(request, spec).await) });
         }
-        let answers = futures::stream::iter(answers).buffer_unordered(REQUESTS_MAX);
-        let answers: BTreeMap<_, _> = answers.collect().await;
+        let answers: BTreeMap<_, _> =
+            futures::stream::iter(answers).buffer_unordered(REQUESTS_MAX).collect().await;
 
         let mut problems = vec![];
         let mut warnings = vec![];

@@ -46,9 +46,10 @@ impl Inputs {
         }
         let label = (STACK_LABEL.to_owned(), stack.name.clone());
         let contents = stack.secrets.iter_mut().chain(&mut stack.configs);
-        let labels = contents.map(|it| &mut it.spec.labels);
-        let labels = labels.chain(stack.networks.iter_mut().map(|it| &mut it.labels));
-        let labels = labels.chain(stack.services.iter_mut().map(|it| &mut it.labels));
+        let labels = contents
+            .map(|content| &mut content.spec.labels)
+            .chain(stack.networks.iter_mut().map(|network| &mut network.labels))
+            .chain(stack.services.iter_mut().map(|service| &mut service.labels));
         labels.for_each(|labels| labels.extend([label.clone()]));
         let names = names(&request)?;
         let images = api.resolve_images(&request).await;
@@ -104,8 +105,7 @@ impl ControlApi {
         request: &DeployStack,
         spec: &ServiceSpec,
     ) -> Result<Option<Plain>, Error> {
-        let sealed = request.credentials_for(spec);
-        let sealed = sealed.filter(|_| request.store_credentials);
+        let sealed = request.credentials_for(spec).filter(|_| request.store_credentials);
         sealed.map(|sealed| self.open_sent(CREDENTIALS_CONTEXT, sealed)).transpose()
     }
 }
@@ -123,10 +123,10 @@ impl DeployStack {
 /// The names of all objects, which must be unique.
 fn names(request: &DeployStack) -> Result<Names, Error> {
     let stack = &request.spec;
-    let networks = stack.networks.iter().map(|it| (Kind::Network, &it.name));
-    let secrets = stack.secrets.iter().map(|it| (Kind::Secret, &it.spec.name));
-    let configs = stack.configs.iter().map(|it| (Kind::Config, &it.spec.name));
-    let services = stack.services.iter().map(|it| (Kind::Service, &it.name));
+    let networks = stack.networks.iter().map(|network| (Kind::Network, &network.name));
+    let secrets = stack.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
+    let configs = stack.configs.iter().map(|config| (Kind::Config, &config.spec.name));
+    let services = stack.services.iter().map(|service| (Kind::Service, &service.name));
     let all = || {
         let contents = secrets.clone().chain(configs.clone());
         networks.clone().chain(contents).chain(services.clone())
@@ -139,10 +139,7 @@ fn names(request: &DeployStack) -> Result<Names, Error> {
             problems.push(problem_of(kind, name, String::new(), problem));
         }
     }
-    match problems.is_empty() {
-        true => Ok(numbered(all())),
-        false => Err(Error::Objects(problems)),
-    }
+    if problems.is_empty() { Ok(numbered(all())) } else { Err(Error::Objects(problems)) }
 }
 
 pub(super) fn problem_of(kind: Kind, name: &str, field: String, problem: String) -> ObjectProblem {
@@ -151,11 +148,12 @@ pub(super) fn problem_of(kind: Kind, name: &str, field: String, problem: String)
 
 /// Moves each service behind those on which it depends. Otherwise, the order stays the same.
 fn in_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
-    let specs = services.iter().map(|it| (it.spec.name.clone(), it.spec.depends_on.clone()));
+    let specs =
+        services.iter().map(|service| (service.spec.name.clone(), service.spec.depends_on.clone()));
     let dependencies: BTreeMap<_, _> = specs.collect();
     let mut problems = vec![];
     for name in dependencies.keys() {
-        let of = |name: &str| dependencies.get(name).map(|it| &**it);
+        let of = |name: &str| dependencies.get(name).map(|dependencies| &**dependencies);
         if let Err(error) = check_cycle(name, of) {
             let field = "DependsOn".to_owned();
             problems.push(problem_of(Kind::Service, name, field, error.to_string()));
@@ -168,12 +166,12 @@ fn in_order(services: Vec<ServiceInput>) -> Result<Vec<ServiceInput>, Error> {
     let mut ordered = vec![];
     let mut rest = services;
     while !rest.is_empty() {
-        let is_next = |it: &ServiceInput| {
-            let mut others = it.spec.depends_on.iter().map(|it| &it.service);
+        let is_next = |input: &ServiceInput| {
+            let mut others = input.spec.depends_on.iter().map(|dependency| &dependency.service);
             others.all(|other| placed.contains(other) || !dependencies.contains_key(other))
         };
         let (next, later): (Vec<_>, Vec<_>) = rest.into_iter().partition(is_next);
-        placed.extend(next.iter().map(|it| it.spec.name.clone()));
+        placed.extend(next.iter().map(|input| input.spec.name.clone()));
         ordered.extend(next);
         rest = later;
     }

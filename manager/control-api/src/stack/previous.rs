@@ -17,7 +17,8 @@ impl Draft<'_> {
             // Another attempt with the same files must not replace the way back.
             return (stored.deployment.clone(), stored.previous.clone());
         }
-        let (deployment, objects) = (self.deployment(), self.objects_before());
+        let deployment = self.deployment();
+        let objects = self.objects_before();
         if !self.removed_contents_fit(&deployment, &objects) {
             let warning = "the removed secrets and configs are too large to keep: this change cannot be \
                            rolled back";

@@ -21,22 +21,21 @@ use crate::service::check_change;
 
 pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> {
     let Some(target) = select(&draft.before, &draft.stack, to)? else {
-        return Err(Error::Precondition(match draft.is_empty() {
-            true => format!("nothing found in stack: {}", draft.stack),
-            false => {
-                "the stack has no earlier deployment: revert single services with `swarmctl service rollback`, \
+        return Err(Error::Precondition(if draft.is_empty() {
+            format!("nothing found in stack: {}", draft.stack)
+        } else {
+            "the stack has no earlier deployment: revert single services with `swarmctl service rollback`, \
                  or remove it with `swarmctl stack rm`"
                     .to_owned()
-            }
         }));
     };
     draft.restores = target.origin;
     draft.changes.warnings.extend(target.warning);
     let previous = &target.objects;
-    let networks = previous.networks.iter().map(|it| (Kind::Network, &it.spec.name));
-    let secrets = previous.secrets.iter().map(|it| (Kind::Secret, &it.spec.name));
-    let configs = previous.configs.iter().map(|it| (Kind::Config, &it.spec.name));
-    let services = previous.services.iter().map(|it| (Kind::Service, &it.name));
+    let networks = previous.networks.iter().map(|network| (Kind::Network, &network.spec.name));
+    let secrets = previous.secrets.iter().map(|secret| (Kind::Secret, &secret.spec.name));
+    let configs = previous.configs.iter().map(|config| (Kind::Config, &config.spec.name));
+    let services = previous.services.iter().map(|service| (Kind::Service, &service.name));
     let names = networks.chain(secrets).chain(configs).chain(services);
     let names = numbered(names);
     draft.remove_services(&names);

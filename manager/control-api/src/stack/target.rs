@@ -96,8 +96,9 @@ pub(super) fn lacks_data<Id>(content: &Content<Id>) -> bool {
 /// A network that was removed and deployed again has another ID.
 fn use_present_networks(state: &State, objects: &mut StackObjects) {
     for network in &mut objects.networks {
-        let present = state.network_by_name(&network.spec.name);
-        let present = present.filter(|other| other.id != network.id && other.spec == network.spec);
+        let present = state
+            .network_by_name(&network.spec.name)
+            .filter(|other| other.id != network.id && other.spec == network.spec);
         let Some(present) = present else {
             continue;
         };

@@ -101,7 +101,7 @@ fn shown(changed: ChangePlan) -> Vec<String> {
         ObjectEffect::Remove => "-",
     };
     let objects = changed.objects.into_iter();
-    objects.map(|it| format!("{}{}", sign(it.effect), it.name)).collect()
+    objects.map(|object| format!("{}{}", sign(object.effect), object.name)).collect()
 }
 
 async fn problems(fixture: &Fixture, spec: StackSpec) -> Vec<ObjectProblem> {
@@ -121,7 +121,7 @@ async fn equal_files_change_nothing_and_new_content_only_its_service() {
     let created = ["+shop_back", "+shop_key", "+shop_site", "+shop_web", "+shop_db"];
     assert_eq!(deploy(&fixture, shop(&fixture, "a", "1")).await, created);
     let version = fixture.store.state().version();
-    let unchanged = created.map(|it| it.replace('+', "="));
+    let unchanged = created.map(|line| line.replace('+', "="));
     assert_eq!(deploy(&fixture, shop(&fixture, "a", "1")).await, unchanged);
     assert_eq!(fixture.store.state().version(), version, "nothing is written");
 
@@ -168,8 +168,10 @@ async fn all_problems_are_listed_with_their_fields() {
     publish(&mut spec.services[0], 8080);
     container(&mut spec.services[1]).secrets[0].secret_name = "missing".into();
     let problems = problems(&fixture, spec).await;
-    let fields: Vec<_> =
-        problems.iter().map(|it| (it.kind, &*it.name, &*it.field, &*it.value)).collect();
+    let fields: Vec<_> = problems
+        .iter()
+        .map(|problem| (problem.kind, &*problem.name, &*problem.field, &*problem.value))
+        .collect();
     assert_eq!(
         fields,
         [
@@ -182,8 +184,9 @@ async fn all_problems_are_listed_with_their_fields() {
     publish(&mut spec.services[0], 8080);
     spec.configs[0].spec.name = "-".into();
     let problems = self::problems(&fixture, spec).await;
-    let texts: Vec<_> = problems.iter().map(|it| format!("{}: {}", it.name, it.problem)).collect();
-    assert!(texts.iter().any(|it| it.starts_with("-: ")), "{texts:?}");
+    let texts: Vec<_> =
+        problems.iter().map(|problem| format!("{}: {}", problem.name, problem.problem)).collect();
+    assert!(texts.iter().any(|text| text.starts_with("-: ")), "{texts:?}");
 }
 
 #[tokio::test]
@@ -197,7 +200,7 @@ async fn occupied_port_names_the_port() {
     let mut stack = shop(&fixture, "a", "1");
     publish(&mut stack.services[1], 8080);
     let problems = problems(&fixture, stack).await;
-    let db = problems.iter().find(|it| it.name == "shop_db").unwrap();
+    let db = problems.iter().find(|problem| problem.name == "shop_db").unwrap();
     assert_eq!((&*db.field, &*db.value), ("EndpointSpec.Ports[0]", "8080"));
     assert!(db.problem.contains("in use by service other"), "{}", db.problem);
 

@@ -75,11 +75,13 @@ impl Transactions {
 impl ControlApi {
     pub(super) async fn write_stack(&self, transactions: Transactions) -> Result<(), Error> {
         let Transactions { first, main, last } = transactions;
-        let created = first.iter().filter_map(|action| match action {
-            Action::Create(object) => Some(object.id()),
-            _ => None,
-        });
-        let created: Vec<ObjectId> = created.collect();
+        let created: Vec<ObjectId> = first
+            .iter()
+            .filter_map(|action| match action {
+                Action::Create(object) => Some(object.id()),
+                _ => None,
+            })
+            .collect();
         let mut written = batches(first);
         written.extend((!main.is_empty()).then_some(main));
         if let Err(error) = self.propose_all(written).await {

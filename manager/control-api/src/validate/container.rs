@@ -21,14 +21,14 @@ pub fn container_spec(spec: &ContainerSpec) -> Checked {
     texts("ContainerSpec.Command", &spec.command)?;
     texts("ContainerSpec.Args", &spec.args)?;
     hostname("ContainerSpec.Hostname", &spec.hostname)?;
-    each("ContainerSpec.Env", &spec.env, |it| Variable::parse(it))?;
+    each("ContainerSpec.Env", &spec.env, |text| Variable::parse(text))?;
     valid("ContainerSpec.Dir", spec.dir.optional())?;
     user("ContainerSpec.User", &spec.user)?;
     groups(&spec.groups)?;
     valid("ContainerSpec.StopSignal", spec.stop_signal.optional())?;
     mounts("ContainerSpec.Mounts", &spec.mounts)?;
-    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |it| it.value())?;
-    each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |it| it.value())?;
+    each("ContainerSpec.CapabilityAdd", &spec.capability_add, |variable| variable.value())?;
+    each("ContainerSpec.CapabilityDrop", &spec.capability_drop, |variable| variable.value())?;
     ulimits(&spec.ulimits)?;
     spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
     dns(&spec.dns)?;

@@ -76,7 +76,8 @@ pub fn references(container: &ContainerSpec) -> Checked {
         targets.insert(plain_path(&mount.target));
     }
     for reference in container.contents() {
-        let (kind, name) = (reference.id.kind(), reference.name);
+        let kind = reference.id.kind();
+        let name = reference.name;
         let field = format!("ContainerSpec.{}[{name:?}]", title(kind));
         let target = match (reference.target, reference.file()) {
             (ReferenceTarget::Env(variable), _) => {

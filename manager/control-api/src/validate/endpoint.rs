@@ -23,7 +23,8 @@ const ALIASES_MAX: usize = 64;
 pub fn endpoint(spec: &ServiceSpec) -> Checked {
     networks(&spec.task.networks)?;
     sysctls(&spec.task)?;
-    let is_on_host = (spec.task.networks.iter()).any(|it| it.target == NetworkTarget::Host);
+    let is_on_host =
+        (spec.task.networks.iter()).any(|network| network.target == NetworkTarget::Host);
     Bandwidth::check(&spec.task.container.labels, is_on_host)
         .map_err(|problem| Invalid::new("ContainerSpec.Labels", problem))?;
     ports(&spec.endpoint)?;

@@ -179,8 +179,7 @@ fn unknown_option(spec: &NetworkSpec, known: &[&str]) -> String {
         | NetworkDriver::Host
         | NetworkDriver::None => None,
     };
-    let all = encrypted.iter().chain(known).chain(&MTU_KEYS);
-    let all: Vec<&str> = all.copied().collect();
+    let all: Vec<&str> = encrypted.iter().chain(known).chain(&MTU_KEYS).copied().collect();
     format!(
         "driver {} does not support this option: valid options are {}",
         spec.driver,

@@ -28,7 +28,7 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
         device(&format!("ContainerSpec.Devices[{index}]"), given)?;
     }
     let rules = &spec.device_cgroup_rules;
-    each("ContainerSpec.DeviceCgroupRules", rules, |it| it.value())?;
+    each("ContainerSpec.DeviceCgroupRules", rules, |variable| variable.value())?;
     // Nodes of earlier versions would ignore it.
     if spec.privileges.writable_cgroups {
         return Err(Invalid::new(
@@ -65,7 +65,8 @@ fn selinux(context: &SelinuxContext) -> Checked {
 }
 
 fn device(field: &str, device: &Device) -> Checked {
-    let (host, inside) = (&device.path_on_host, &device.path_in_container);
+    let host = &device.path_on_host;
+    let inside = &device.path_in_container;
     text::no_nul(format!("{field}.PathOnHost"), host)?;
     text::no_nul(format!("{field}.PathInContainer"), inside)?;
     if device.is_cdi() {

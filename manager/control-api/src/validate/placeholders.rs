@@ -23,12 +23,12 @@ pub(super) fn placeholders(spec: &ServiceSpec) -> Checked {
     for (field, text) in templates {
         let problem = match field.as_str() {
             "ContainerSpec.Hostname" => {
-                task::hostname(&sample, node).err().map(|it| it.to_string())
+                task::hostname(&sample, node).err().map(|error| error.to_string())
             }
             "LogDriver.Options.tag" => {
-                task::tag(text, &sample, node).err().map(|it| it.to_string())
+                task::tag(text, &sample, node).err().map(|error| error.to_string())
             }
-            _ => task::expand(text, &sample, node).err().map(|it| it.to_string()),
+            _ => task::expand(text, &sample, node).err().map(|error| error.to_string()),
         };
         if let Some(problem) = problem {
             return Err(Invalid::new(field, problem));

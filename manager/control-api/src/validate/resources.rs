@@ -97,7 +97,8 @@ fn block_io(block_io: &BlockIo) -> Checked {
             return Err(Invalid::new(format!("{field}.Path"), problem));
         }
         let is_weight = limit.kind == BlockIoKind::Weight;
-        if is_weight && !u16::try_from(limit.rate).is_ok_and(|it| IO_WEIGHTS.contains(&it)) {
+        if is_weight && !u16::try_from(limit.rate).is_ok_and(|weight| IO_WEIGHTS.contains(&weight))
+        {
             let problem = format!("{} is not between 10 and 1000", limit.rate);
             return Err(Invalid::new(format!("{field}.Rate"), problem));
         }

@@ -38,9 +38,10 @@ fn volume(field: &str, mount: &Mount) -> Checked {
     // The node validates templates after it expanded them.
     let is_template = source.contains("{{") && !source.contains(['\0', '/']);
     if !source.is_empty() && !is_template && !is_valid_volume_name(source) {
-        let what_to_do = match source.starts_with('/') {
-            true => "use the type bind to mount a path of the node",
-            false => "only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed",
+        let what_to_do = if source.starts_with('/') {
+            "use the type bind to mount a path of the node"
+        } else {
+            "only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
         };
         return Err(Invalid::new(
             format!("{field}.Source"),

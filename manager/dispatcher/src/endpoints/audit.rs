@@ -83,9 +83,13 @@ impl Stale {
 impl SentEndpoints {
     /// Number of sent records, and the sum of their fingerprints.
     pub(crate) fn sum(&self) -> (u64, u64) {
-        let prints = self.settings.iter().chain(self.networks.values());
-        let prints = prints.chain(self.services.values());
-        let prints = prints.chain(self.tasks.values()).chain(self.nodes.values());
+        let prints = self
+            .settings
+            .iter()
+            .chain(self.networks.values())
+            .chain(self.services.values())
+            .chain(self.tasks.values())
+            .chain(self.nodes.values());
         prints.fold((0, 0), |(count, sum), print| (count + 1, sum.wrapping_add(*print)))
     }
 }

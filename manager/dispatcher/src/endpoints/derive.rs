@@ -63,8 +63,8 @@ pub(super) fn settings(state: &State, node: NodeId) -> NetworkSettings {
             cluster.spec.network.data_path_port
         }),
         proxy: cluster
-            .filter(|it| state.node(node).is_some_and(|node| it.has_proxy(node)))
-            .map(|it| it.proxy_settings()),
+            .filter(|cluster| state.node(node).is_some_and(|node| cluster.has_proxy(node)))
+            .map(|cluster| cluster.proxy_settings()),
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
     }
 }
@@ -109,7 +109,7 @@ pub(super) fn endpoint(
         serving: side != Side::Withdrawn && is_serving(task, state.node(node).map(|node| &**node)),
         weight: 1,
         is_candidate: side == Side::Candidate
-            && service.is_some_and(|it| it.candidate_share().is_some()),
+            && service.is_some_and(|service| service.candidate_share().is_some()),
         other_routes: service.map_or_else(Vec::new, |service| service.other_routes(task)),
     })
 }
@@ -117,8 +117,7 @@ pub(super) fn endpoint(
 /// The hostname as the node expands it. With an invalid template the node rejects the task.
 fn hostname(task: &Task, node: Option<&Node>) -> String {
     let unknown = NodeDescription::default();
-    let description = node.and_then(|node| node.description.as_ref());
-    let description = description.unwrap_or(&unknown);
+    let description = node.and_then(|node| node.description.as_ref()).unwrap_or(&unknown);
     let task_node = TaskNode { hostname: &description.hostname, platform: &description.platform };
     template::task::hostname(task, task_node).unwrap_or_default()
 }
@@ -130,9 +129,8 @@ pub(super) fn service(
 ) -> Option<ServiceEndpoint> {
     let service = state.service(id)?;
     let endpoint = &service.endpoint;
-    let virtual_ips = endpoint.virtual_ips.iter();
     let virtual_ips: Vec<_> =
-        virtual_ips.filter(|vip| on.contains(&vip.network)).copied().collect();
+        endpoint.virtual_ips.iter().filter(|vip| on.contains(&vip.network)).copied().collect();
     let requested: Vec<_> = requested_networks(service).filter(|(id, _)| on.contains(id)).collect();
     if virtual_ips.is_empty() && requested.is_empty() {
         return None;
@@ -159,7 +157,7 @@ pub(super) fn service(
 }
 
 pub(super) fn routing(service: &Service) -> Routing {
-    let is_tried = service.open_trial().is_some_and(|it| it.state != TrialState::Paused);
+    let is_tried = service.open_trial().is_some_and(|trial| trial.state != TrialState::Paused);
     Routing {
         routes: service.spec.routes(),
         shadow_share: service.shadow_share(),
@@ -179,7 +177,7 @@ pub(super) fn requested_networks(
 /// Managers exchange gossip with all nodes. They learn from it whether a machine answers, also if its
 /// daemon does not.
 pub(super) fn is_manager(state: &State, id: NodeId) -> bool {
-    state.node(id).is_some_and(|it| it.manager_status.is_some())
+    state.node(id).is_some_and(|node| node.manager_status.is_some())
 }
 
 /// Whether all other nodes are peers of this one.
@@ -191,20 +189,22 @@ pub(super) fn knows_all_nodes(state: &State, own: NodeId, on: &BTreeSet<NetworkI
 pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Item = NetworkId> {
     let tasks = state.tasks_on_node(id).filter(|task| is_attached(task));
     let attached = tasks.flat_map(|task| &task.attachments);
-    attached.filter(|it| !it.addresses.is_empty()).map(|it| it.network)
+    attached
+        .filter(|attachment| !attachment.addresses.is_empty())
+        .map(|attachment| attachment.network)
 }
 
 /// Whether two nodes share a network or one of them is a manager.
 pub(crate) fn is_peer(state: &State, id: NodeId, own: NodeId, on: &BTreeSet<NetworkId>) -> bool {
-    let shares = || addressed_networks(state, id).any(|it| on.contains(&it));
+    let shares = || addressed_networks(state, id).any(|network| on.contains(&network));
     id != own && (knows_all_nodes(state, own, on) || is_manager(state, id) || shares())
 }
 
 /// Returns the record of a node for its peers.
 pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
     let node = state.node(id)?;
-    let reported = node.description.as_ref().map(|reported| reported.network.clone());
-    let reported = reported.unwrap_or_default();
+    let reported =
+        node.description.as_ref().map(|reported| reported.network.clone()).unwrap_or_default();
     Some(Peer {
         node: id,
         index: node.network_index,

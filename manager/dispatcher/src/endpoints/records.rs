@@ -74,14 +74,15 @@ impl SharedRecords {
     ) -> Option<Record> {
         let known = self.tasks.entry(id).or_default();
         let fits = |(network, is_on): &(NetworkId, bool)| on.contains(network) == *is_on;
-        if let Some(found) = known.iter().find(|it| it.audience.iter().all(fits)) {
+        if let Some(found) = known.iter().find(|record| record.audience.iter().all(fits)) {
             return found.record.clone();
         }
-        let networks = state.task(id)?.attachments.iter().map(|it| it.network);
+        let networks = state.task(id)?.attachments.iter().map(|attachment| attachment.network);
         let endpoint = derive::endpoint(state, id, on);
-        let record = endpoint.map(|it| Record::new(Change::UpdateEndpoint((&it).into())));
+        let record =
+            endpoint.map(|endpoint| Record::new(Change::UpdateEndpoint((&endpoint).into())));
         known.push(TaskRecord {
-            audience: networks.map(|it| (it, on.contains(&it))).collect(),
+            audience: networks.map(|network| (network, on.contains(&network))).collect(),
             record: record.clone(),
         });
         record

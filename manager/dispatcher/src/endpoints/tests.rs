@@ -377,16 +377,15 @@ fn nodes_have_exactly_the_records_of_their_networks() {
 fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &ReceivedTable) {
     let live =
         |task: &&Arc<Task>| (TaskState::Assigned..TaskState::Complete).contains(&task.status.state);
-    let here = state.tasks().filter(live);
-    let here = here.filter(|task| task.node_id == Some(node));
+    let here = state.tasks().filter(live).filter(|task| task.node_id == Some(node));
     let mut networks: BTreeSet<NetworkId> = here
         .flat_map(|task| task.attachments.iter().map(|attachment| attachment.network))
         .collect();
-    let vips = state.services().flat_map(|s| &s.endpoint.virtual_ips);
-    let vips = vips.map(|vip| vip.network);
-    let ending = state.tasks().filter(|task| !task.status.state.is_terminal());
-    let ending =
-        ending.flat_map(|task| task.attachments.iter().map(|attachment| attachment.network));
+    let vips = state.services().flat_map(|s| &s.endpoint.virtual_ips).map(|vip| vip.network);
+    let ending = state
+        .tasks()
+        .filter(|task| !task.status.state.is_terminal())
+        .flat_map(|task| task.attachments.iter().map(|attachment| attachment.network));
     let ingress = NetworkId::from_number(INGRESS);
     if vips.chain(ending).any(|network| network == ingress) {
         networks.insert(ingress);
@@ -397,11 +396,14 @@ fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &Re
         names(known.networks.keys().cloned().collect()),
         names(networks.iter().map(ToString::to_string).collect())
     );
-    let tasks = state.tasks().filter(live).filter(|task| {
-        let mut attached = task.attachments.iter();
-        attached.any(|attachment| networks.contains(&attachment.network))
-    });
-    let tasks: Vec<_> = tasks.collect();
+    let tasks: Vec<_> = state
+        .tasks()
+        .filter(live)
+        .filter(|task| {
+            let mut attached = task.attachments.iter();
+            attached.any(|attachment| networks.contains(&attachment.network))
+        })
+        .collect();
     assert_eq!(
         names(known.tasks.keys().cloned().collect()),
         names(tasks.iter().map(|task| task.id.to_string()).collect())
@@ -414,7 +416,7 @@ fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &Re
     for task in tasks {
         let received = &known.tasks[task.id.as_str()];
         let node = state.node(task.node_id.unwrap()).unwrap();
-        let side = state.service(task.service_id).map(|it| it.side(task));
+        let side = state.service(task.service_id).map(|service| service.side(task));
         let serves = task.status.state == TaskState::Running
             && side != Some(types::trial::Side::Withdrawn)
             && task.desired_state == TaskState::Running

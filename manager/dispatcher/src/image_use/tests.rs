@@ -117,12 +117,14 @@ fn images_of_tasks_and_rollbacks_are_kept() {
 #[test]
 fn one_node_keeps_the_images_of_services_without_tasks() {
     let images = ["a", "b", "c", "d", "e", "f", "g", "h"].map(image);
-    let services = (1..).zip(["a", "b", "c", "d", "e", "f", "g", "h"]);
-    let services = services.map(|(number, name)| service(number, &pinned(name), None).into());
-    let services: Vec<Object> = services.collect();
+    let services: Vec<Object> = (1..)
+        .zip(["a", "b", "c", "d", "e", "f", "g", "h"])
+        .map(|(number, name)| service(number, &pinned(name), None).into())
+        .collect();
     let of = |state: &State, node| removable(state, NodeId::from_number(node), &images, &[]);
     let shared = state(&images, services.clone());
-    let (one, two) = (of(&shared, 1), of(&shared, 2));
+    let one = of(&shared, 1);
+    let two = of(&shared, 2);
     for image in 0..8 {
         assert_ne!(one.contains(&image), two.contains(&image), "image {image}");
     }

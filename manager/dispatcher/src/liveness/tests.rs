@@ -92,7 +92,8 @@ fn down_after(silence: Silence, grace: f64, period: f64) -> f64 {
         disconnect_grace: Duration::from_secs_f64(grace),
         ..LIMITS
     };
-    let (start, node) = (Instant::now(), node(1));
+    let start = Instant::now();
+    let node = node(1);
     let mut liveness = Liveness::new();
     if let Silence::NewLeader = silence {
         liveness.expect(node, start, limits);
@@ -213,7 +214,7 @@ fn nodes_must_register_with_new_leader() {
     liveness.expect(node(1), secs(start, 5.5), LIMITS);
     let gossip = |liveness: &mut Liveness<_>, at, answers| {
         let expired = liveness.expire(secs(start, at), LIMITS, |_| answers).into_iter();
-        expired.map(|it| (it.node, it.reason)).collect::<Vec<_>>()
+        expired.map(|expiry| (expiry.node, expiry.reason)).collect::<Vec<_>>()
     };
     let due = [(node(2), Reason::Unregistered)];
     assert_eq!(gossip(&mut liveness, 6.0, Some(false)), due, "its machine failed");
@@ -236,11 +237,13 @@ fn losses(unless: &[std::ops::Range<f64>], until: f64) -> Vec<(f64, Loss)> {
         disconnect_grace: Duration::from_secs(10),
         ..LIMITS
     };
-    let (start, node) = (Instant::now(), node(1));
+    let start = Instant::now();
+    let node = node(1);
     let mut liveness = Liveness::new();
     let key = liveness.register(node, "a", start, limits).unwrap().key;
     liveness.broken(node, key, start, limits);
-    let (mut at, mut found) = (start, vec![]);
+    let mut at = start;
+    let mut found = vec![];
     while let Some(next) = liveness.next_expiry().filter(|_| at < secs(start, until)) {
         at = next;
         let now = at.duration_since(start).as_secs_f64();
@@ -328,13 +331,15 @@ fn replacements_start_when_heartbeats_and_gossip_are_missing() {
         (None, &[(10, Loss::Machine)]),
     ];
     for (noticed, expected) in table {
-        let (start, mut liveness, mut losses) = (Instant::now(), Liveness::new(), vec![]);
+        let start = Instant::now();
+        let mut liveness = Liveness::new();
+        let mut losses = vec![];
         liveness.register(node(1), "a", start, limits).unwrap();
         while let Some(at) = liveness.next_expiry().filter(|at| *at < secs(start, 100.0)) {
             let second = at.duration_since(start).as_secs();
-            let expired = liveness.expire(at, limits, |_| noticed.map(|it| second < it));
-            let new = expired.iter().filter(|it| !it.is_repeated);
-            losses.extend(new.map(|it| (second, it.loss)));
+            let expired = liveness.expire(at, limits, |_| noticed.map(|noticed| second < noticed));
+            let new = expired.iter().filter(|expiry| !expiry.is_repeated);
+            losses.extend(new.map(|expiry| (second, expiry.loss)));
         }
         assert_eq!(losses, expected, "{noticed:?}");
     }

@@ -62,8 +62,11 @@ impl Fixture {
             match plan(&self.state, node, &container)? {
                 Plan::Change(actions) => self.try_apply(actions)?,
                 Plan::Attached(attachments) => {
-                    let addresses = attachments.iter().flat_map(|it| &it.addresses);
-                    let addresses: Vec<_> = addresses.map(|it| it.addr().to_string()).collect();
+                    let addresses: Vec<_> = attachments
+                        .iter()
+                        .flat_map(|attachment| &attachment.addresses)
+                        .map(|address| address.addr().to_string())
+                        .collect();
                     return Ok(addresses.join(" "));
                 }
             }

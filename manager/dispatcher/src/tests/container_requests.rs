@@ -32,7 +32,7 @@ async fn permissions_reach_the_node_of_the_task_only() {
             request: Some((&request(task)).into()),
         };
         let response = leader.permit_container(message).await;
-        response.map(|it| it.into_inner().permission_id)
+        response.map(|response| response.into_inner().permission_id)
     };
     let id = permit(2, 7).await.unwrap();
     for (node, task, expected) in

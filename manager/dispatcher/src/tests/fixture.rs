@@ -72,7 +72,8 @@ impl Fixture {
     }
 
     pub(super) fn lead(&mut self) {
-        let (dispatcher, shutdown) = (self.dispatcher.clone(), self.shutdown.clone());
+        let dispatcher = self.dispatcher.clone();
+        let shutdown = self.shutdown.clone();
         self.tasks.spawn(async move { dispatcher.run(shutdown, LoopMonitor::default()).await });
     }
 

@@ -201,7 +201,8 @@ async fn unreachable_node_is_down_after_grace_period() {
     let update = store::Action::Update(cluster.into());
     fixture.propose(vec![update]).await;
     on_one_network(&fixture, &[1, 2, 3]).await;
-    let (first, second) = (fixture.register(1).await.unwrap(), fixture.register(2).await.unwrap());
+    let first = fixture.register(1).await.unwrap();
+    let second = fixture.register(2).await.unwrap();
     let mut third = fixture.register(3).await.unwrap();
     for agent in [&first, &second] {
         agent.send(lost(&[])).await;

@@ -21,7 +21,8 @@ const HOST: &str = "shop.example.com";
 
 /// Two nodes, of which one has a proxy, and a route with a certificate.
 async fn with_proxy_on(hostname: &str) -> Store {
-    let (mut cluster, mut service) = (testing::cluster(), testing::service(1));
+    let mut cluster = testing::cluster();
+    let mut service = testing::service(1);
     cluster.content_key = SecretBytes::new(vec![7; 32]);
     cluster.spec.routes = Some(RouteSettings {
         constraints: vec![format!("node.hostname=={hostname}").into()],
@@ -32,7 +33,8 @@ async fn with_proxy_on(hostname: &str) -> Store {
     let pem = StoreKey::try_from(&[7; 32][..])
         .unwrap()
         .seal(&key_context(HOST), Plain::new(b"key".to_vec()));
-    let (meta, time) = (Meta::default(), Timestamp::default());
+    let meta = Meta::default();
+    let time = Timestamp::default();
     let certificate = Certificate {
         id: CertificateId::from_number(1),
         meta,
@@ -71,14 +73,15 @@ async fn with_proxy_on(hostname: &str) -> Store {
 
 #[tokio::test]
 async fn only_nodes_with_a_proxy_receive_keys() {
-    let (key, mut sent) = (OpenKey::generate().unwrap(), SentRouteKeys::default());
+    let key = OpenKey::generate().unwrap();
+    let mut sent = SentRouteKeys::default();
     let mut changes = async |proxy| {
         let messages = sent.update(
             &with_proxy_on(proxy).await.state(),
             NodeId::from_number(1),
             Some(&key.seal_key()),
         );
-        messages.into_iter().flat_map(|it| it.certificates).collect::<Vec<_>>()
+        messages.into_iter().flat_map(|message| message.certificates).collect::<Vec<_>>()
     };
     assert_eq!(changes("n2").await, []);
     assert_eq!(*key.open(&key_context(HOST), &changes("n1").await[0].1).unwrap(), b"key");
@@ -88,7 +91,8 @@ async fn only_nodes_with_a_proxy_receive_keys() {
 
 #[tokio::test]
 async fn only_requests_of_proxies_in_the_present_step_count() {
-    let (state, loads) = (with_proxy_on("n1").await.state(), Loads::default());
+    let state = with_proxy_on("n1").await.state();
+    let loads = Loads::default();
     for (node, since) in [(1, 0), (2, 0), (1, 5), (1, 0)] {
         let report = RequestReport {
             service: ServiceId::from_number(1),
@@ -102,7 +106,10 @@ async fn only_requests_of_proxies_in_the_present_step_count() {
             wire::RequestReports { reports: vec![(&report).into()] },
         );
     }
-    let sums: Vec<_> =
-        loads.take_requests().iter().map(|(node, it)| (*node, it.counts.stable)).collect();
+    let sums: Vec<_> = loads
+        .take_requests()
+        .iter()
+        .map(|(node, request)| (*node, request.counts.stable))
+        .collect();
     assert_eq!(sums, [(NodeId::from_number(1), 20)]);
 }

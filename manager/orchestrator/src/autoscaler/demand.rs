@@ -87,7 +87,8 @@ impl Demand {
         now: Timestamp,
     ) -> Option<Decision> {
         let measured = Some(now.since(self.start?.0)).filter(|time| *time >= WINDOW)?;
-        let (mean, peak) = (self.mean().least, self.peaks.front()?.1);
+        let mean = self.mean().least;
+        let peak = self.peaks.front()?.1;
         let wanted = |load: u64| settings.limit(load.div_ceil(nanos));
         let exceeds = |load: u64, replicas: u64| {
             let capacity = replicas.saturating_mul(nanos);
@@ -114,7 +115,8 @@ mod tests {
     /// The changes in an hour with a random load around `nano_cpus`.
     fn changes(nano_cpus: u64, percent: u64, mut seed: u64) -> usize {
         let settings = Autoscale::parse("max=100,cpu=0.5").unwrap();
-        let (mut demand, mut changes) = (Demand::default(), 0);
+        let mut demand = Demand::default();
+        let mut changes = 0;
         let mut replicas = nano_cpus.div_ceil(settings.nano_cpus);
         for now in (1000..4600).step_by(2).map(Timestamp::from_secs) {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -122,8 +124,9 @@ mod tests {
             demand.add(Load { least: used, most: used }, settings.cooldown, now);
             let target = Target { nanos: settings.nano_cpus, unit: "CPUs" };
             let decision = demand.decide(&settings, target, replicas, true, now);
-            if let Some((count, _)) = decision.and_then(|it| it.change) {
-                (replicas, changes) = (count, changes + 1);
+            if let Some((count, _)) = decision.and_then(|decision| decision.change) {
+                replicas = count;
+                changes += 1;
             }
         }
         changes

@@ -21,7 +21,7 @@ struct Reports {
 
 impl RequestRates {
     pub(super) fn add(&mut self, node: NodeId, requests: u64, elapsed: Duration, now: Timestamp) {
-        let earlier = self.0.remove(&node).filter(|it| !it.are_used).unwrap_or_default();
+        let earlier = self.0.remove(&node).filter(|report| !report.are_used).unwrap_or_default();
         let reports = Reports {
             requests: earlier.requests.saturating_add(requests),
             elapsed: earlier.elapsed.saturating_add(elapsed),
@@ -39,7 +39,7 @@ impl RequestRates {
         capacity: u64,
         now: Timestamp,
     ) -> (Load, Option<String>) {
-        self.0.retain(|_, it| now.since(it.received_at) <= WINDOW);
+        self.0.retain(|_, report| now.since(report.received_at) <= WINDOW);
         let mut rate = 0_u64;
         for reports in self.0.values_mut() {
             reports.are_used = true;

@@ -93,7 +93,8 @@ fn port_changes_replace_tasks_only_if_necessary() {
         mode,
         ..PublishedPort::default()
     };
-    let (host, mesh) = (port(80, PublishMode::Host), port(80, PublishMode::Ingress));
+    let host = port(80, PublishMode::Host);
+    let mesh = port(80, PublishMode::Ingress);
     let other = port(81, PublishMode::Ingress);
     let attachment = NetworkAttachment {
         network: types::NetworkId::from_number(9),
@@ -103,7 +104,8 @@ fn port_changes_replace_tasks_only_if_necessary() {
     let detached: &[NetworkAttachment] = &[];
     let attached = std::slice::from_ref(&attachment);
     let none: &[PublishedPort] = &[];
-    let (host, one) = (std::slice::from_ref(&host), std::slice::from_ref(&mesh));
+    let host = std::slice::from_ref(&host);
+    let one = std::slice::from_ref(&mesh);
     let two = &[mesh.clone(), other];
     let table: [Row<'_>; 7] = [
         ("nothing", none, none, detached, false),

@@ -74,8 +74,9 @@ pub(super) fn describe(
         1 => "1 new task".to_owned(),
         count => format!("{count} new tasks"),
     };
-    let shadow = present(trial, steps).map(|step| step.shadow).filter(|it| *it > 0);
-    let traffic = |share: u8| shadow.map_or(format!("{share}%"), |it| format!("copies of {it}%"));
+    let shadow = present(trial, steps).map(|step| step.shadow).filter(|percent| *percent > 0);
+    let traffic =
+        |share: u8| shadow.map_or(format!("{share}%"), |percent| format!("copies of {percent}%"));
     let share = traffic(trial.share);
     let is_starting = trial.state == TrialState::Starting;
     let text = match (present(trial, steps), end(trial, steps)) {
@@ -86,11 +87,10 @@ pub(super) fn describe(
         (Some(_), Some(at)) => {
             let at = Timestamp::from_secs(at.since(Timestamp::default()).as_secs());
             let text = format!("{position}: {share} to {tasks}, until {at}");
-            match lacks_requests(trial, steps, candidates) {
-                true => {
-                    format!("{text}, waiting for {REQUESTS_MIN} requests to judge the error rate")
-                }
-                false => text,
+            if lacks_requests(trial, steps, candidates) {
+                format!("{text}, waiting for {REQUESTS_MIN} requests to judge the error rate")
+            } else {
+                text
             }
         }
         (Some(_), None) => format!(

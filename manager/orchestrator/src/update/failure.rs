@@ -81,8 +81,8 @@ fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) ->
 /// The previous spec of a service. It has the present routes, ports and placement where its own are no longer
 /// possible. The error is the reason why its tasks cannot run.
 pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<ServiceSpec, String> {
-    let previous = service.previous_spec.clone();
-    let mut previous = previous.ok_or("there is no previous spec to roll back to")?;
+    let mut previous =
+        service.previous_spec.clone().ok_or("there is no previous spec to roll back to")?;
     if let Some(lost) = missing_content(state, &previous) {
         return Err(format!("the previous spec needs {lost}, which no longer exists"));
     }

@@ -76,8 +76,10 @@ impl<'s> NewTasks<'s> {
             is_made(view, task) || began(view).is_some_and(|at| task.status.applied_at > at)
         });
         let live = tasks().rfind(|task| task.is_runnable());
-        let arrived = made().filter(|task| !task.was_lost()).chain(failed);
-        let mut arrived = arrived.chain(live.filter(|task| view.runs(task)));
+        let mut arrived = made()
+            .filter(|task| !task.was_lost())
+            .chain(failed)
+            .chain(live.filter(|task| view.runs(task)));
         Self {
             live,
             is_made: made().next().is_some(),

@@ -191,7 +191,8 @@ fn seen(ran: u64, ended: u64) -> Vec<String> {
     let mut runs = before.clone();
     runs.status = types::TaskStatus { state: Running, applied_at: at(ran), ..runs.status };
     for (old, new) in [(before, runs.clone()), (runs, Task::clone(&after))] {
-        let (old, new) = (Some(old.into()), Some(new.into()));
+        let old = Some(old.into());
+        let new = Some(new.into());
         store::Planner::observe(&mut planner, &store::Change { old, new });
     }
     let plan = fixture.plan_with(&mut planner);

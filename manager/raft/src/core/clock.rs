@@ -40,7 +40,8 @@ impl Setting {
 impl Default for Clock {
     fn default() -> Self {
         let at = Instant::now();
-        let (shown, factor) = (Time(at + LEAD), 1);
+        let shown = Time(at + LEAD);
+        let factor = 1;
         Self(Arc::new(Mutex::new(Setting { at, shown, factor })))
     }
 }
@@ -227,9 +228,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tasks_inherit_the_clock_and_its_changes() {
-        let (clock, second) = (Clock::default(), Duration::from_secs(1));
+        let clock = Clock::default();
+        let second = Duration::from_secs(1);
         let sleep = async || {
-            let (real, shown) = (Instant::now(), Time::now());
+            let real = Instant::now();
+            let shown = Time::now();
             let sleeping = async move {
                 Runtime::sleep(second).await;
                 Runtime::sleep_until(shown + second * 2).await;

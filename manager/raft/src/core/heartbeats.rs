@@ -66,7 +66,8 @@ impl Heartbeats {
             addr: addr.to_owned(),
             unanswered: Unanswered::default(),
         };
-        let (unanswered, mut task) = (reader.unanswered.clone(), JoinSet::new());
+        let unanswered = reader.unanswered.clone();
+        let mut task = JoinSet::new();
         task.spawn(reader.run(queued));
         Self {
             addr: addr.to_owned(),

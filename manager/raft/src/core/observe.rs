@@ -76,7 +76,8 @@ impl Core {
     }
 
     pub(crate) fn status(&self) -> Status {
-        let (observed, contact) = (self.observation(), self.shared.timeouts.contact());
+        let observed = self.observation();
+        let contact = self.shared.timeouts.contact();
         let has_contact = |leader| {
             let at = self.shared.leader_contact(leader);
             at.is_some_and(|at| at.elapsed() <= contact)

@@ -90,8 +90,10 @@ mod tests {
     /// Simulates a call every 100 ms for `seconds`, of which every `answered`th succeeds. Returns
     /// the warnings with their counts, and how often the end of an outage was logged.
     fn calls(seconds: u32, answered: u32) -> (Vec<u64>, usize) {
-        let (start, mut outage) = (Instant::now(), Outage::default());
-        let (mut warnings, mut ends) = (vec![], 0);
+        let start = Instant::now();
+        let mut outage = Outage::default();
+        let mut warnings = vec![];
+        let mut ends = 0;
         for step in 1..=seconds * 10 {
             if step % answered == 0 {
                 ends += usize::from(outage.end());

@@ -154,17 +154,17 @@ impl PeerClient {
             last_log_id: rpc.last_log_id.as_ref().map(codec::log_id_to),
             leadership_transfer: rpc.leadership_transfer,
         };
-        let (peers, shared) = (self.peers.clone(), Arc::clone(&self.shared));
-        let (addr, member) = (self.addr(), self.target);
+        let peers = self.peers.clone();
+        let shared = Arc::clone(&self.shared);
+        let addr = self.addr();
+        let member = self.target;
         let (reply, response) = oneshot::channel();
         // It outlasts the election, so that a late response still shows how slow the network is.
         self.peers.continue_with(async move {
             let ask = |mut client: RaftClient<Channel>| async move {
                 let sent_at = Instant::now();
-                let response = match pre {
-                    true => client.pre_vote(request).await,
-                    false => client.vote(request).await,
-                };
+                let response =
+                    if pre { client.pre_vote(request).await } else { client.vote(request).await };
                 if response.is_ok() {
                     shared.timeouts.record(member, Some(sent_at.elapsed()));
                 }
@@ -191,14 +191,16 @@ impl PeerClient {
         let mut request = codec::append_to(self.target, rpc);
         request.unreachable = self.shared.outages.unreachable(Instant::now()).into_iter().collect();
         request.timeout_factor = self.shared.timeouts.factor();
-        let (addr, waited) = (self.addr(), self.shared.timeouts.scaled(timeout));
-        let stream = self.stream.take_if(|it| it.is_usable(&addr, &self.shared));
+        let addr = self.addr();
+        let waited = self.shared.timeouts.scaled(timeout);
+        let stream = self.stream.take_if(|stream| stream.is_usable(&addr, &self.shared));
         let open = || Heartbeats::open(&self.peers, &self.shared, self.target, &addr);
         let stream = stream.unwrap_or_else(open);
         let response = self.stream.insert(stream).send(request);
-        let response = tokio::time::timeout(waited, response).await;
-        let response = response.unwrap_or(Err(CallError::Timeout { addr, waited }));
-        let response = response.inspect_err(|_| self.shared.timeouts.record_miss());
+        let response = tokio::time::timeout(waited, response)
+            .await
+            .unwrap_or(Err(CallError::Timeout { addr, waited }))
+            .inspect_err(|_| self.shared.timeouts.record_miss());
         let response = self.outcome(RPCTypes::AppendEntries, Lane::Control, response)?;
         codec::append_result(response).map_err(|e| Self::malformed(&e))
     }
@@ -208,7 +210,8 @@ impl PeerClient {
         vote: &Vote,
         image: Snapshot,
     ) -> RpcResult<pb::InstallSnapshotResponse> {
-        let (addr, lane) = (self.addr(), Lane::Snapshot);
+        let addr = self.addr();
+        let lane = Lane::Snapshot;
         // openraft repeats this while the member is unreachable, so the state is not read before
         // there is a connection.
         let connected = self.peers.client(&addr, lane).await;
@@ -255,7 +258,8 @@ impl PeerClient {
         let rest = self.shared.timeouts.clock.scope_stream(input);
         let input = futures::stream::once(async { first }).chain(rest);
         let unanswered = Arc::new(AtomicUsize::new(0));
-        let (target, addr) = (self.target, self.addr());
+        let target = self.target;
+        let addr = self.addr();
         let sent = Arc::clone(&unanswered);
         let requests = input.map(move |rpc| {
             sent.fetch_add(1, Ordering::Relaxed);
@@ -279,7 +283,8 @@ impl PeerClient {
         };
         let link: &Self = self;
         let results = futures::stream::unfold(Some(responses), move |responses| {
-            let (unanswered, addr) = (Arc::clone(&unanswered), addr.clone());
+            let unanswered = Arc::clone(&unanswered);
+            let addr = addr.clone();
             async move {
                 let mut responses = responses?;
                 let result =

@@ -165,8 +165,13 @@ impl Core {
         );
         // Openraft waits for missing entries in this task, which must therefore have its clock.
         let handling = Box::pin(self.raft.handle_transfer_leader(rpc));
-        let response = self.shared.timeouts.clock.scope(handling).await;
-        let response = response.map_err(|e| Status::unavailable(e.to_string()))?;
+        let response = self
+            .shared
+            .timeouts
+            .clock
+            .scope(handling)
+            .await
+            .map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(pb::TransferLeaderResponse {
             refusal: response.err().map(|e| e.to_string()).unwrap_or_default(),
         })

@@ -147,14 +147,12 @@ impl SharedState {
 
     /// Records whether this member has a leader.
     pub(crate) fn set_has_leader(&self, has_leader: bool) {
-        let lost_at = self.leader_lost_at.lock();
-        let mut lost_at = lost_at.unwrap_or_else(PoisonError::into_inner);
+        let mut lost_at = self.leader_lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         *lost_at = (!has_leader).then(|| lost_at.unwrap_or_else(Instant::now));
     }
 
     pub(crate) fn time_without_leader(&self) -> Duration {
-        let lost_at = self.leader_lost_at.lock();
-        let lost_at = lost_at.unwrap_or_else(PoisonError::into_inner);
+        let lost_at = self.leader_lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         lost_at.map_or(Duration::ZERO, |at| at.elapsed())
     }
 

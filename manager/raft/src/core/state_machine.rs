@@ -124,14 +124,12 @@ impl RaftStateMachine<TypeConfig> for StateMachineAdapter {
             let response = match entry.payload {
                 EntryPayload::Blank => Response::default(),
                 EntryPayload::Normal(command) => {
-                    let response = self.app.apply(log_id.index, &command.0);
-                    let response = response.map_err(|error| {
+                    let response = self.app.apply(log_id.index, &command.0).map_err(|error| {
                         let reason = error.to_string();
                         self.shared.set_fault(Error::Failed { reason: reason.clone() });
                         io::Error::other(reason)
                     })?;
-                    let interval = self.app.snapshot_interval();
-                    let interval = interval.unwrap_or(self.snapshot_interval);
+                    let interval = self.app.snapshot_interval().unwrap_or(self.snapshot_interval);
                     self.shared.record_entry(command.0.len(), interval);
                     Response::new(response)
                 }
@@ -193,9 +191,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Snapshot;
 
     async fn build_snapshot(&mut self) -> io::Result<SmSnapshot> {
-        let encode = self.encode.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let encode =
-            encode.ok_or_else(|| io::Error::other("the snapshot has already been built"))?;
+        let encode = self
+            .encode
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
+            .ok_or_else(|| io::Error::other("the snapshot has already been built"))?;
         let header = pb::SnapshotHeader {
             last_log_id: self.meta.last_log_id.as_ref().map(codec::log_id_to),
             membership: Some(codec::stored_membership_to(&self.meta.last_membership)),

@@ -109,9 +109,10 @@ impl Timeouts {
         let state = self.state();
         let troubled_at = state.paused_at.max(state.missed_at);
         let is_calm = troubled_at.is_none_or(|at| at.elapsed() >= AGE_MAX);
-        match self.factor() == 1 && is_calm && state.members.values().all(is_quick) {
-            true => (self.election_max / 2).clamp(self.heartbeat, self.heartbeat * 2),
-            false => self.heartbeat(),
+        if self.factor() == 1 && is_calm && state.members.values().all(is_quick) {
+            (self.election_max / 2).clamp(self.heartbeat, self.heartbeat * 2)
+        } else {
+            self.heartbeat()
         }
     }
 
@@ -128,7 +129,8 @@ impl Timeouts {
     /// Takes the role of this member, and the factor in its state machine.
     pub(crate) fn update(&self, is_leading: bool, stored: Option<u32>) {
         let mut state = self.state();
-        (state.is_leading, state.is_adaptive) = (is_leading, stored.is_some());
+        state.is_leading = is_leading;
+        state.is_adaptive = stored.is_some();
         if !state.is_known || (is_leading && !state.is_adaptive) {
             self.set_factor(stored.unwrap_or(1));
         }
@@ -144,7 +146,8 @@ impl Timeouts {
 
     /// Records that a message of a member has arrived, and its round trip if it is a response.
     pub(crate) fn record(&self, member: u64, round_trip: Option<Duration>) {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         let members = &mut state.members;
         members.retain(|_, contact| now - contact.last_at < AGE_MAX);
         let contact = members.entry(member).or_insert_with(|| Contact {
@@ -191,7 +194,7 @@ impl Timeouts {
     fn adapt(&self, state: &mut State, is_observed: bool) {
         let factor_for = |outliers: usize, percent: u32| {
             let members = state.members.values();
-            let slowest = members.filter_map(|it| it.round_trip(outliers)).max()?;
+            let slowest = members.filter_map(|member| member.round_trip(outliers)).max()?;
             let interval = (slowest * percent / 100).as_micros();
             u32::try_from(interval.div_ceil(self.heartbeat.as_micros())).ok()
         };

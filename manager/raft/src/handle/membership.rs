@@ -179,13 +179,13 @@ impl Inner {
     /// Confirms that the other voters can continue. The status still shows a member as reachable for
     /// some time after it has failed.
     async fn confirm_quorum_without(&self, id: u64, members: &[Member]) -> Result<(), Error> {
-        let others = || members.iter().filter(|it| it.voter && it.id != id);
+        let others = || members.iter().filter(|member| member.voter && member.id != id);
         let quorum = others().count() / 2 + 1;
         let me = self.shared.member_id();
         let mut checks: FuturesUnordered<_> = others()
-            .map(
-                |it| async move { it.id == me || self.health_check(it.id, &it.addr).await.is_ok() },
-            )
+            .map(|member| async move {
+                member.id == me || self.health_check(member.id, &member.addr).await.is_ok()
+            })
             .collect();
         let mut reachable = 0;
         while reachable < quorum {
@@ -251,13 +251,16 @@ impl Inner {
     async fn await_catch_up(&self, id: u64, deadline: Instant) -> Result<(), Error> {
         let left = deadline.saturating_duration_since(Instant::now());
         let mut leads = true;
-        let caught_up = self.core.wait_for(left, |observed| {
-            let matched = observed.matched.get(&id).copied();
-            !observed.leads
-                || observed.failure.is_some()
-                || matched.is_some_and(|matched| matched + CATCH_UP_LAG_MAX >= observed.last_log)
-        });
-        let caught_up = caught_up.await;
+        let caught_up = self
+            .core
+            .wait_for(left, |observed| {
+                let matched = observed.matched.get(&id).copied();
+                !observed.leads
+                    || observed.failure.is_some()
+                    || matched
+                        .is_some_and(|matched| matched + CATCH_UP_LAG_MAX >= observed.last_log)
+            })
+            .await;
         leads &= self.core.observation().leads;
         match (caught_up, leads) {
             (true, true) => Ok(()),
@@ -271,7 +274,8 @@ impl Inner {
 
     /// Notifies a removed member, which receives no further messages from the group.
     fn notify_removed(&self, id: u64, addr: String) {
-        let (peers, token) = (self.peers.clone(), self.token.clone());
+        let peers = self.peers.clone();
+        let token = self.token.clone();
         self.tasks.spawn(async move {
             let call = peers.call(&addr, Lane::Control, NOTICE_TIMEOUT, |mut client| async move {
                 client.notify_removed(pb::NotifyRemovedRequest { id }).await

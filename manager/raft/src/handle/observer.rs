@@ -72,7 +72,8 @@ impl Inner {
 
     /// Sends a heartbeat if one is due, and returns the time of the next call.
     async fn keep_time(&self, status: &Status, heartbeat: &mut Heartbeat) -> Instant {
-        let (timeouts, now) = (&self.shared.timeouts, Instant::now());
+        let timeouts = &self.shared.timeouts;
+        let now = Instant::now();
         if self.core.leads() {
             self.core.keep_time(false);
             if status.is_leader && status.members.len() == 1 {
@@ -85,14 +86,14 @@ impl Inner {
                 // Read first: followers learn of a longer interval from this heartbeat.
                 let usual = timeouts.heartbeat();
                 let interval = if is_idle { timeouts.idle_heartbeat() } else { usual };
-                (heartbeat.due_at, heartbeat.is_delayed) = (now + interval, interval > usual);
+                heartbeat.due_at = now + interval;
+                heartbeat.is_delayed = interval > usual;
                 self.core.send_heartbeat().await;
             }
             return heartbeat.due_at;
         }
-        let contact = status.leader.and_then(|it| self.shared.leader_contact(it));
-        let quiet_until = contact.map(|at| at + timeouts.lease());
-        let quiet_until = quiet_until.filter(|until| *until > now);
+        let contact = status.leader.and_then(|leader| self.shared.leader_contact(leader));
+        let quiet_until = contact.map(|at| at + timeouts.lease()).filter(|until| *until > now);
         self.core.keep_time(quiet_until.is_none());
         quiet_until.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
     }

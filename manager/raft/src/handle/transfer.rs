@@ -82,7 +82,7 @@ impl Inner {
     async fn connect_to_quorum(self: &Arc<Self>) {
         let me = self.shared.member_id();
         let members = self.fresh_status().members.into_iter();
-        let others: Vec<_> = members.filter(|it| it.voter && it.id != me).collect();
+        let others: Vec<_> = members.filter(|member| member.voter && member.id != me).collect();
         let mut missing = others.len().div_ceil(2);
         let limit = self.shared.timeouts.lease();
         let connect = |addr: String, lane| {
@@ -96,9 +96,9 @@ impl Inner {
         };
         let mut connecting: FuturesUnordered<_> = others
             .into_iter()
-            .map(|it| {
-                let votes = connect(it.addr.clone(), Lane::Control);
-                let entries = connect(it.addr, Lane::Entries);
+            .map(|member| {
+                let votes = connect(member.addr.clone(), Lane::Control);
+                let entries = connect(member.addr, Lane::Entries);
                 // The slower ones continue, because the new leader needs them, too.
                 self.tasks.spawn(async { tokio::join!(votes, entries) })
             })

@@ -62,7 +62,9 @@ impl LogFiles {
     }
 
     fn recover(&self) -> io::Result<()> {
-        let (current, new, old) = (self.path(""), self.path(".new"), self.path(".old"));
+        let current = self.path("");
+        let new = self.path(".new");
+        let old = self.path(".old");
         if !current.exists() && new.exists() && old.exists() {
             // The old files are only renamed after the new ones are complete.
             tracing::info!("resuming interrupted Raft log rewrite");
@@ -120,7 +122,9 @@ impl Backend for LogFiles {
     }
 
     fn rewrite(&mut self, seal: &mut Seal<'_>, progress: &ProgressHook) -> io::Result<()> {
-        let (current, new, old) = (self.path(""), self.path(".new"), self.path(".old"));
+        let current = self.path("");
+        let new = self.path(".new");
+        let old = self.path(".old");
         self.copy(seal, progress)?;
         // Closed first, because the library may access files by name.
         self.log = None;

@@ -65,8 +65,7 @@ impl SledLog {
         })?;
         restrict_files(dir).map_err(failed_to("restrict files of", dir))?;
         let path = dir.join("db");
-        let file = File::options().write(true).open(&path);
-        let file = file.map_err(failed_to("open", &path))?;
+        let file = File::options().write(true).open(&path).map_err(failed_to("open", &path))?;
         let mut reserve = Reserve::new(dir);
         reserve.refill(&file);
         file.sync_all().map_err(failed_to("sync", &path))?;

@@ -31,8 +31,7 @@ pub(crate) struct End {
 
 impl End {
     pub(crate) fn of(recovered: &Recovered) -> Self {
-        let last = recovered.entries.last().and_then(|entry| entry.log_id);
-        let last = last.or(recovered.purged);
+        let last = recovered.entries.last().and_then(|entry| entry.log_id).or(recovered.purged);
         Self {
             index: last.map_or(0, |id| id.index),
             term: recovered.vote.map_or(0, |vote| vote.term),
@@ -52,8 +51,7 @@ impl Tail {
         let path = dir.join(FILE);
         let mut options = File::options();
         let options = options.read(true).write(true).create(true).truncate(false);
-        let file = options.mode(0o600).open(&path);
-        let file = file.map_err(failed_to("open", &path))?;
+        let file = options.mode(0o600).open(&path).map_err(failed_to("open", &path))?;
         let written = read(&file).unwrap_or_default();
         let end = End::of(recovered);
         if end.index < written.index || end.term < written.term {

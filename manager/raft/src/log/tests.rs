@@ -194,7 +194,7 @@ fn reencryption_leaves_no_records_under_old_key() {
         let sealed_before = sealed_beginnings(&dir);
         assert!(sealed_before.len() > 50);
         let bytes = all_bytes(&dir);
-        let is_there = |beginning: &Vec<u8>| bytes.windows(32).any(|it| it == beginning);
+        let is_there = |beginning: &Vec<u8>| bytes.windows(32).any(|window| window == beginning);
         assert!(
             sealed_before.iter().take(3).all(is_there),
             "the search finds records of the old key"
@@ -215,7 +215,7 @@ fn reencryption_leaves_no_records_under_old_key() {
         // old key.
         let left: std::collections::HashSet<Vec<u8>> =
             all_bytes(&dir).windows(32).map(<[u8]>::to_vec).collect();
-        let kept = sealed_before.iter().filter(|it| left.contains(*it)).count();
+        let kept = sealed_before.iter().filter(|sealed| left.contains(*sealed)).count();
         assert_eq!(kept, 0, "records under the old key are left in the files");
     });
 }

@@ -379,9 +379,10 @@ impl Writer {
         // way.
         std::panic::catch_unwind(move || {
             let backend = backend;
-            match is_divisible {
-                true => backend.0.commit_in_order(ops),
-                false => backend.0.commit(ops, durability),
+            if is_divisible {
+                backend.0.commit_in_order(ops)
+            } else {
+                backend.0.commit(ops, durability)
             }
         })
         .unwrap_or_else(|_| Err(io::Error::other("the log library panicked")))?;

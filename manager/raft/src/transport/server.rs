@@ -70,11 +70,11 @@ impl raft_server::Raft for GrpcService {
         request: Request<pb::TransferLeaderRequest>,
     ) -> GrpcResult<pb::TransferLeaderResponse> {
         // In its own task, because the leader does not wait long for the response.
-        let (inner, request) = (Arc::clone(&self.raft.inner), request.into_inner());
+        let inner = Arc::clone(&self.raft.inner);
+        let request = request.into_inner();
         let tasks = &self.raft.inner.tasks;
         let transfer = tasks.spawn(async move { inner.serve_transfer(request).await });
-        let transferred = transfer.await;
-        let transferred = transferred.map_err(|_| Status::unavailable("the transfer failed"))?;
+        let transferred = transfer.await.map_err(|_| Status::unavailable("the transfer failed"))?;
         transferred.map(Response::new)
     }
 

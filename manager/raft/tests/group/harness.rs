@@ -54,10 +54,7 @@ impl StateMachine for Journal {
     }
 
     fn check(&self, data: &[u8]) -> Result<(), BoxError> {
-        match data.starts_with(b"unknown") {
-            true => Err("it is from a newer version".into()),
-            false => Ok(()),
-        }
+        if data.starts_with(b"unknown") { Err("it is from a newer version".into()) } else { Ok(()) }
     }
 
     fn snapshot(&self) -> Box<dyn FnOnce() -> Vec<u8> + Send> {
@@ -136,7 +133,8 @@ struct Wire {
 impl Dialer for Wire {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let to: SocketAddr = addr.parse()?;
-        let (net, own) = (self.net.clone(), self.own);
+        let net = self.net.clone();
+        let own = self.own;
         net.dials.fetch_add(1, Ordering::Relaxed);
         let latency = Duration::from_millis(net.latency_ms.load(Ordering::Relaxed));
         tokio::time::sleep(latency).await;
@@ -240,11 +238,13 @@ impl Node {
             async_stream(listener, move |stream| Link::new(stream, &net, [addr; 2]))
         };
         let denying = Arc::clone(&net.denying);
-        let authorize =
-            InterceptorLayer::new(move |request| match denying.lock().unwrap().contains(&addr) {
-                true => Err(tonic::Status::permission_denied("a worker may not call")),
-                false => Ok(request),
-            });
+        let authorize = InterceptorLayer::new(move |request| {
+            if denying.lock().unwrap().contains(&addr) {
+                Err(tonic::Status::permission_denied("a worker may not call"))
+            } else {
+                Ok(request)
+            }
+        });
         server.spawn(async move {
             Server::builder()
                 .layer(authorize)
@@ -352,8 +352,10 @@ impl Group {
 
     fn empty(change: fn(&mut Options)) -> Self {
         // RUST_LOG enables logs for debugging.
-        let levels = std::env::var("RUST_LOG").unwrap_or_default();
-        let levels: Targets = levels.parse().expect("RUST_LOG lists targets and levels");
+        let levels: Targets = std::env::var("RUST_LOG")
+            .unwrap_or_default()
+            .parse()
+            .expect("RUST_LOG lists targets and levels");
         let output = tracing_subscriber::fmt::layer().with_test_writer();
         drop(tracing_subscriber::registry().with(levels).with(output).try_init());
         let dir = tempfile::tempdir().unwrap();

@@ -235,7 +235,8 @@ fn large_states_and_proposals_are_replicated() {
             options.snapshot_interval_bytes = 4 << 20;
             options.snapshot_keep_entries = 1;
             // On a busy machine, such entries stall the leader for so long that a follower gives up its write.
-            (options.election_min_ms, options.election_max_ms) = (1_500, 2_500);
+            options.election_min_ms = 1_500;
+            options.election_max_ms = 2_500;
         })
         .await;
         for i in 0..8_u8 {

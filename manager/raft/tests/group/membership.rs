@@ -154,14 +154,17 @@ fn leader_completes_a_change_before_it_transfers_leadership() {
         let mut group = Group::new(2).await;
         let leader = group.leader().await;
         let new = group.fresh(9).await;
-        let (id, remote, addr) = (new.id(), group.nodes[leader].addr, new.addr);
+        let id = new.id();
+        let remote = group.nodes[leader].addr;
+        let addr = new.addr;
         let leaving = async {
             let is_voter = |s: &Status| s.members.iter().any(|m| m.id == id && m.voter);
             group.nodes[leader].wait("votes", is_voter).await;
             let leader = &group.nodes[leader].raft;
             leader.transfer_leadership(None).await.unwrap();
         };
-        let (remote, own) = (remote.to_string(), addr.to_string());
+        let remote = remote.to_string();
+        let own = addr.to_string();
         let (joined, ()) = tokio::join!(new.raft.join(&remote, &own), leaving);
         joined.unwrap();
         group.nodes.push(new);

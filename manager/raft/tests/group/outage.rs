@@ -74,10 +74,8 @@ async fn serve(listener: TcpListener, outage: Outage) {
 #[test]
 fn leader_limits_calls_to_unreachable_member() {
     let lines = Lines::default();
-    let levels = format!("{},info", swarm_raft::LOG_DIRECTIVE);
-    let levels: Targets = levels.parse().unwrap();
-    let output = tracing_subscriber::fmt::layer().with_ansi(false);
-    let output = output.with_writer(lines.clone());
+    let levels: Targets = format!("{},info", swarm_raft::LOG_DIRECTIVE).parse().unwrap();
+    let output = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(lines.clone());
     let log = tracing_subscriber::registry().with(levels).with(output);
     let _guard = tracing::subscriber::set_default(log);
     for outage in [Outage::Refused, Outage::Silent, Outage::Closed] {
@@ -100,7 +98,8 @@ fn leader_limits_calls_to_unreachable_member() {
             lines.take();
             let before = net.dials();
             tokio::time::sleep(OUTAGE).await;
-            let (dials, lines) = (net.dials() - before, lines.take());
+            let dials = net.dials() - before;
+            let lines = lines.take();
             assert!(dials <= DIALS_MAX, "{outage:?}: {dials} connections");
             assert!(lines.len() <= LINES_MAX, "{outage:?}: {lines:#?}");
             assert!(

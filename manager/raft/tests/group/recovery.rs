@@ -50,7 +50,8 @@ fn survivor_keeps_all_entries_that_it_has_acknowledged() {
 
         // A new member receives everything and can lead.
         let new = group.fresh(9).await;
-        let (remote, own) = (survivor.addr.to_string(), new.addr.to_string());
+        let remote = survivor.addr.to_string();
+        let own = new.addr.to_string();
         new.raft.join(&remote, &own).await.unwrap();
         let transferred = survivor.raft.transfer_leadership(Some(new.id())).await;
         transferred.unwrap();
@@ -81,7 +82,8 @@ fn new_group_continues_after_a_snapshot() {
         }
         let seed =
             || Seed { index: 1_000, state: group.nodes[0].journal.snapshot()(), removed: vec![1] };
-        let (state, again) = (seed(), seed());
+        let state = seed();
+        let again = seed();
         let (options, addr, net) = group.fresh(9).await.kill().await;
         let created = create_group(options.clone(), addr.to_string(), state, first("restored"));
         created.await.unwrap();

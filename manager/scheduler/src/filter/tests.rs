@@ -245,7 +245,8 @@ fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
         ("example.com/web:1", TRUST_LEVEL - 1, Err(Filter::Version)),
         ("example.com/web:1", TRUST_LEVEL, Ok(())),
     ] {
-        let (mut spec, mut node) = (TaskSpec::default(), node(1));
+        let mut spec = TaskSpec::default();
+        let mut node = node(1);
         spec.container.image = image.into();
         node.description.get_or_insert_default().feature_level = level;
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &spec, &[]);

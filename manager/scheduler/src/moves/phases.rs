@@ -46,9 +46,11 @@ impl Planner for VolumeMover {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
+        let now = context.now;
         let mut plan = Plan::default();
-        let (mut kept, mut has_changed) = (vec![], false);
+        let mut kept = vec![];
+        let mut has_changed = false;
         // Tasks of earlier moves follow these volumes through the later ones.
         let mut followed = BTreeSet::<&String>::new();
         for moving in state.volume_moves() {
@@ -98,7 +100,8 @@ impl VolumeMover {
 
     /// One at a time, because tasks can share volumes. Its task stays marked until it needs no further one.
     fn next_replacement(&mut self, context: &mut PlanContext<'_>) -> Option<VolumeMove> {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
+        let now = context.now;
         while let Some(&id) = self.assigned.first() {
             let new_id = || u128::from_le_bytes(context.ids.bytes()) as u64;
             let task = state.task(id);
@@ -236,7 +239,8 @@ fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
 
 fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node, String> {
     let target = connected(state, moving.to)?;
-    let (name, availability) = (target.hostname(), target.spec.availability);
+    let name = target.hostname();
+    let availability = target.spec.availability;
     if availability != Availability::Active {
         return Err(format!("the availability of node {name} is {availability}"));
     }

@@ -88,8 +88,11 @@ pub fn plan_move(
 /// The volumes that must leave a node so that their services can run without it.
 #[must_use]
 pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
-    let mounts = state.services().flat_map(|service| named_volumes(&service.spec.task));
-    let mounts: Vec<_> = mounts.filter(|mount| !is_of_one_node(mount)).collect();
+    let mounts: Vec<_> = state
+        .services()
+        .flat_map(|service| named_volumes(&service.spec.task))
+        .filter(|mount| !is_of_one_node(mount))
+        .collect();
     let mut names = &needed_volumes(state, node) & &volumes_of(state, node);
     names.retain(|name| mounts.iter().any(|mount| can_name(&mount.source, name)));
     names
@@ -112,8 +115,12 @@ fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, St
         }
         ([], None) => Err(format!("no node has a volume {volume} of its own")),
         (several, _) => {
-            let names = several.iter().take(REASONS_MAX).map(|node| node.hostname());
-            let names = names.collect::<Vec<_>>().join(", ");
+            let names = several
+                .iter()
+                .take(REASONS_MAX)
+                .map(|node| node.hostname())
+                .collect::<Vec<_>>()
+                .join(", ");
             Err(format!(
                 "{} nodes have a volume {volume}: select one with --from, such as {names}",
                 several.len()
@@ -124,7 +131,8 @@ fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, St
 
 fn target(state: &State, group: &Group<'_>, requested: Option<NodeId>) -> Result<NodeId, String> {
     let nodes = state.nodes().filter(|node| requested.is_none_or(|to| to == node.id));
-    let (mut suitable, mut reasons) = (vec![], vec![]);
+    let mut suitable = vec![];
+    let mut reasons = vec![];
     for node in nodes.filter(|node| node.id != group.source) {
         let mut names = group.volumes.iter();
         let checked = match names.find(|name| unfinished(state, node.id, name).is_some()) {
@@ -184,11 +192,13 @@ impl<'s> Group<'s> {
         source: &Node,
         mut volumes: BTreeSet<String>,
     ) -> Result<Self, String> {
-        let (mut others, mut users) = (all_users(state, source), vec![]);
+        let mut others = all_users(state, source);
+        let mut users = vec![];
         while let Some(index) = others.iter().position(|user| !user.volumes.is_disjoint(&volumes)) {
             let user = others.swap_remove(index);
             if user.service.spec.mode.is_global() || named_volumes(user.spec).any(is_of_one_node) {
-                let (service, node) = (&user.service.spec.name, source.hostname());
+                let service = &user.service.spec.name;
+                let node = source.hostname();
                 let names = Vec::from_iter(user.volumes).join(", ");
                 return Err(format!(
                     "cannot move {names}: service {service} is global or has the node in the name of a volume, so it \

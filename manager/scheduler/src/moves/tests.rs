@@ -118,7 +118,8 @@ impl Bench {
         let successor = Task { slot: 1, ..task(2, 1, &old.spec) };
         let mut status = old.status.clone();
         status.state = TaskState::Shutdown;
-        let (task, desired) = (old.id, TaskState::Shutdown);
+        let task = old.id;
+        let desired = TaskState::Shutdown;
         self.apply(vec![
             Action::TaskDesired { task, desired },
             Action::TaskStatus { task, status },
@@ -390,7 +391,8 @@ fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
     let mut renamed = types::testing::service(2);
     renamed.spec.name = "renamed".into();
     renamed.spec.task = old.spec.clone();
-    let (id, desired) = (old.id, TaskState::Remove);
+    let id = old.id;
+    let desired = TaskState::Remove;
     bench.apply(vec![
         Action::TaskDesired { task: id, desired },
         Action::Create(renamed.into()),

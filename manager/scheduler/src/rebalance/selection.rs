@@ -36,11 +36,13 @@ pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
 #[must_use]
 pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'s Task, NodeId)> {
     let mut projection = Projection::new(state);
-    let open = services.iter().map(|it| Movable::new(state, it, &it.rebalancing.moves));
-    let mut open: Vec<_> = open.collect();
-    let started = services.iter().flat_map(|it| &it.rebalancing.moves);
+    let mut open: Vec<_> = services
+        .iter()
+        .map(|service| Movable::new(state, service, &service.rebalancing.moves))
+        .collect();
+    let started = services.iter().flat_map(|service| &service.rebalancing.moves);
     let mut moves: Vec<_> =
-        started.filter_map(|it| Some((&**state.task(it.task)?, it.to))).collect();
+        started.filter_map(|moving| Some((&**state.task(moving.task)?, moving.to))).collect();
     for _ in 0..ROUNDS_MAX {
         open.retain_mut(|movable| {
             let next = movable.next(&projection, &|_| true);
@@ -65,8 +67,8 @@ impl<'s> Projection<'s> {
         for service in state.services() {
             for moving in &service.rebalancing.moves {
                 let live =
-                    state.tasks_in_slot(service.id, moving.slot).filter(|it| it.is_runnable());
-                let (old, new): (Vec<_>, Vec<_>) = live.partition(|it| it.id == moving.task);
+                    state.tasks_in_slot(service.id, moving.slot).filter(|task| task.is_runnable());
+                let (old, new): (Vec<_>, Vec<_>) = live.partition(|task| task.id == moving.task);
                 if let Some(old) = old.first() {
                     new.iter().for_each(|task| this.loads.remove(task));
                     this.start(old, moving.to);
@@ -101,7 +103,7 @@ pub(super) struct Movable<'s> {
 impl<'s> Movable<'s> {
     pub(super) fn new(state: &'s State, service: &'s Service, started: &[TaskMove]) -> Self {
         let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
-        for task in state.tasks_of_service(service.id).filter(|it| it.is_runnable()) {
+        for task in state.tasks_of_service(service.id).filter(|task| task.is_runnable()) {
             slots.entry(task.slot).or_default().push(task);
         }
         for moving in started {
@@ -126,14 +128,17 @@ impl<'s> Movable<'s> {
         projection: &Projection<'_>,
         is_target: &dyn Fn(&Node) -> bool,
     ) -> Option<(&'s Task, NodeId)> {
-        let (state, loads) = (projection.state, &projection.loads);
+        let state = projection.state;
+        let loads = &projection.loads;
         let ranking = Ranking::new(self.service, projection);
-        let sources =
-            self.by_node.iter().filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)));
-        let mut sources: Vec<_> = sources.collect();
+        let mut sources: Vec<_> = self
+            .by_node
+            .iter()
+            .filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)))
+            .collect();
         sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.without(node, node)));
         let spec = &self.service.spec.task;
-        let keys = state.cluster().map_or(&[][..], |it| &it.spec.trusted_keys);
+        let keys = state.cluster().map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
         let mut tried = std::collections::HashSet::new();
         // The other nodes of a branch have even less to gain than its busiest one.
         for (from, task) in sources.into_iter().filter(|(node, _)| tried.insert(ranking.path(node)))
@@ -180,12 +185,13 @@ impl<'a> Ranking<'a> {
 
     fn path(&self, node: &'a Node) -> Vec<&'a str> {
         let preferences = self.service.spec.task.placement.preferences.iter();
-        preferences.map(|it| it.value_on(node)).collect()
+        preferences.map(|preference| preference.value_on(node)).collect()
     }
 
     /// The rank of a node if `from` had one task less. Lower is better.
     fn without(&self, node: &'a Node, from: &'a Node) -> (Vec<u64>, u64, u64) {
-        let (path, left) = (self.path(node), self.path(from));
+        let path = self.path(node);
+        let left = self.path(from);
         let branches = (1..=path.len()).map(|depth| {
             let count = self.branches.get(&path[..depth]).copied().unwrap_or_default();
             count.saturating_sub(u64::from(path[..depth] == left[..depth]))

@@ -61,10 +61,11 @@ impl Case {
     fn distribute(&self, count: usize) -> Vec<usize> {
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &self.spec, &[]);
         let mut state = State::default();
-        let actions = self.nodes.iter().map(|it| Action::Create(it.clone().into()));
+        let actions = self.nodes.iter().map(|node| Action::Create(node.clone().into()));
         let transaction = Transaction { now: Timestamp::default(), actions: actions.collect() };
         state.apply(Version { index: 1 }, &transaction).unwrap();
-        let (mut orders, mut loads) = (Orders::default(), self.loads.clone());
+        let mut orders = Orders::default();
+        let mut loads = self.loads.clone();
         let order = orders.of(&self.spec.placement, &state, &loads);
         let nodes = Nodes {
             state: &state,

@@ -73,7 +73,8 @@ impl Copies<'_> {
         {
             return Ok(node.id);
         }
-        let (name, left) = (self.name, left.hostname());
+        let name = self.name;
+        let left = left.hostname();
         let found = match hostnames(&copies).as_str() {
             "" => "no other node reports it".to_owned(),
             names => format!("it is on {names}"),
@@ -109,7 +110,8 @@ impl Copies<'_> {
         if let Some(node) = self.latest_import(task.meta.created_at) {
             return Ok([node].into());
         }
-        let (name, nodes) = (self.name, hostnames(&copies));
+        let name = self.name;
+        let nodes = hostnames(&copies);
         Err(format!(
             "waiting for volume {name}, which has different copies on {nodes} since an import: remove the outdated \
              ones with `swarmctl volume rm --node NODE {name}`, or select one with a constraint"

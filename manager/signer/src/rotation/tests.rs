@@ -38,7 +38,8 @@ fn token(root: &RootCa) -> String {
 impl World {
     async fn new(nodes: usize, skip_unreachable: bool) -> Self {
         let now = Timestamp::now();
-        let (old, new) = (RootCa::generate(now).unwrap(), RootCa::generate(now).unwrap());
+        let old = RootCa::generate(now).unwrap();
+        let new = RootCa::generate(now).unwrap();
         let store = Store::new();
         let proposer = LocalProposer::new(store.clone());
         let cluster = Cluster {
@@ -95,8 +96,10 @@ impl World {
         });
         let mut notified = 0;
         for actions in plan.transactions {
-            notified +=
-                actions.iter().filter(|it| matches!(it, Action::Update(Object::Node(_)))).count();
+            notified += actions
+                .iter()
+                .filter(|action| matches!(action, Action::Update(Object::Node(_))))
+                .count();
             self.write(actions).await;
         }
         notified
@@ -105,8 +108,12 @@ impl World {
     /// Renews the certificates of up to `count` notified nodes.
     async fn renew(&mut self, count: usize) {
         let state = self.store.state();
-        let notified = state.nodes().filter(|node| node.certificate.renew_now);
-        let notified: Vec<_> = notified.take(count).map(|node| Node::clone(node)).collect();
+        let notified: Vec<_> = state
+            .nodes()
+            .filter(|node| node.certificate.renew_now)
+            .take(count)
+            .map(|node| Node::clone(node))
+            .collect();
         for mut node in notified {
             node.certificate.renew_now = false;
             node.description.as_mut().unwrap().tls = Some(tls_of(&self.new));

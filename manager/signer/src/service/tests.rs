@@ -21,7 +21,8 @@ struct Fixture {
 async fn fixture() -> Fixture {
     let root = RootCa::generate(Timestamp::now()).unwrap();
     let token = || JoinToken::generate(root.bundle()).unwrap().reveal().to_string();
-    let (worker_token, manager_token) = (token(), token());
+    let worker_token = token();
+    let manager_token = token();
     let cluster = Cluster {
         id: ClusterId::from_number(7),
         root_ca: RootCaState {
@@ -202,11 +203,12 @@ async fn token_use_limit_holds_for_concurrent_joins() {
     let token = with_token(&f, None, Some(3)).await;
     let mut joins = tokio::task::JoinSet::new();
     for number in 0..8u8 {
-        let (signer, request) = (f.signer.clone(), request(&token));
+        let signer = f.signer.clone();
+        let request = request(&token);
         joins.spawn(async move { signer.join(&request, [10, 0, 0, number].into()).await });
     }
     let joined = joins.join_all().await;
-    let refused: Vec<_> = joined.iter().filter_map(|it| it.as_ref().err()).collect();
+    let refused: Vec<_> = joined.iter().filter_map(|result| result.as_ref().err()).collect();
     assert_eq!(joined.len() - refused.len(), 3);
     for status in refused {
         assert!(status.message().contains("token batch is used up"), "{status}");
@@ -273,8 +275,7 @@ async fn expired_and_revoked_tokens_are_rejected() {
 #[tokio::test]
 async fn manager_certificate_is_newer_than_last_demotion() {
     let f = fixture().await;
-    let joined = f.signer.join(&request(&f.manager_token), FROM).await;
-    let joined = joined.unwrap();
+    let joined = f.signer.join(&request(&f.manager_token), FROM).await.unwrap();
     let state = f.signer.store.state();
     let mut cluster = Cluster::clone(state.cluster().unwrap());
     // The clock of another manager is ahead.
@@ -294,7 +295,8 @@ async fn manager_certificate_is_newer_than_last_demotion() {
 #[tokio::test]
 async fn certificate_is_reissued_for_known_keys_only() {
     let f = fixture().await;
-    let (first, second) = (PrivateKey::generate().unwrap(), PrivateKey::generate().unwrap());
+    let first = PrivateKey::generate().unwrap();
+    let second = PrivateKey::generate().unwrap();
     let mut joining = request(&f.worker_token);
     joining.csr_pem = first.csr_pem().unwrap();
     let joined = f.signer.join(&joining, FROM).await.unwrap();

@@ -56,7 +56,8 @@ fn text(step: Step) -> String {
 fn steps(shape: &str, nodes: &str) -> String {
     let nodes: Vec<Node> =
         (1..).zip(nodes.split(' ')).map(|(number, text)| node(number, text)).collect();
-    let (mut undeclared, now) = (Undeclared::default(), Instant::now());
+    let mut undeclared = Undeclared::default();
+    let now = Instant::now();
     let mut steps = vec![];
     for now in [now, now + UNDECLARED_TIMEOUT] {
         let is_removed = |id| id > 5;
@@ -100,8 +101,10 @@ fn group_follows_the_declared_members() {
 
 #[test]
 fn undeclared_members_are_removed_after_a_timeout() {
-    let (nodes, group) = ([node(1, "mm1")], group("VV"));
-    let (mut undeclared, start) = (Undeclared::default(), Instant::now());
+    let nodes = [node(1, "mm1")];
+    let group = group("VV");
+    let mut undeclared = Undeclared::default();
+    let start = Instant::now();
     let mut plan_at = |now| plan(&group, |_| false, nodes.iter(), &mut undeclared, now);
     let due = start + UNDECLARED_TIMEOUT;
     assert_eq!(plan_at(start), []);
@@ -112,8 +115,10 @@ fn undeclared_members_are_removed_after_a_timeout() {
 
 #[test]
 fn replaced_member_is_removed_immediately() {
-    let (nodes, group) = ([node(1, "mm1"), node(2, "mm2")], group("VV"));
-    let (mut undeclared, now) = (Undeclared::default(), Instant::now());
+    let nodes = [node(1, "mm1"), node(2, "mm2")];
+    let group = group("VV");
+    let mut undeclared = Undeclared::default();
+    let now = Instant::now();
     let mut plan_for = |nodes: &[Node]| plan(&group, |_| false, nodes.iter(), &mut undeclared, now);
     assert_eq!(plan_for(&nodes), []);
     assert_eq!(plan_for(&nodes[..1]), [Step::Remove(2)]);

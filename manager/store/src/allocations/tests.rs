@@ -82,7 +82,8 @@ fn node(id: u128) -> Node {
 #[test]
 fn virtual_ip_belongs_to_one_service() {
     let mut world = World::new();
-    let (first, second) = (service(1, &[1], vec![]), service(2, &[1], vec![]));
+    let first = service(1, &[1], vec![]);
+    let second = service(2, &[1], vec![]);
     world.make(vec![
         network(1, "web", "10.0.0.0/24").into(),
         first.clone().into(),
@@ -96,7 +97,8 @@ fn virtual_ip_belongs_to_one_service() {
         ..Endpoint::default()
     };
     for service in [&first, &second] {
-        let (service, endpoint) = (service.id, endpoint.clone());
+        let service = service.id;
+        let endpoint = endpoint.clone();
         world.apply(vec![Action::ServiceEndpoint { service, endpoint }]).unwrap();
     }
     assert_eq!(world.0.service(first.id).unwrap().endpoint, endpoint);

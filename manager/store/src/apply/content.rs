@@ -28,7 +28,7 @@ pub(super) fn keep_data(object: Object, old: &Object) -> Result<Object, (Refusal
 /// Returns false if a version has no data and none is stored.
 fn fill(versions: &mut [ContentVersion], stored: &[ContentVersion]) -> bool {
     for version in versions.iter_mut().filter(|version| version.data.is_empty()) {
-        match stored.iter().find(|it| it.number == version.number) {
+        match stored.iter().find(|known| known.number == version.number) {
             Some(stored) => version.clone_from(stored),
             None => return false,
         }
@@ -78,8 +78,9 @@ impl Step {
             | ObjectId::Stack(_)
             | ObjectId::Certificate(_) => return Ok(()),
         };
-        let refers = |spec: &ContainerSpec| spec.contents().any(|it| it.id == content);
-        let mut specs = self.state.services().flat_map(|it| [&it.spec, it.stable_spec()]);
+        let refers = |spec: &ContainerSpec| spec.contents().any(|used| used.id == content);
+        let mut specs =
+            self.state.services().flat_map(|service| [&service.spec, service.stable_spec()]);
         if specs.any(|spec| refers(&spec.task.container))
             || self.state.routes_with(content).next().is_some()
         {
@@ -113,8 +114,8 @@ impl Step {
             return Err((RefusalReason::Malformed, id.to_string()));
         }
         let lacks = |spec: &ContainerSpec| {
-            spec.contents().any(|it| {
-                it.id == id && !has_driver && !versions.iter().any(|v| v.number == it.version)
+            spec.contents().any(|used| {
+                used.id == id && !has_driver && !versions.iter().any(|v| v.number == used.version)
             })
         };
         let is_needed = self.state.services().any(|service| {

@@ -10,8 +10,8 @@ impl Step {
     /// Makes `id` the only manager, and records when this happened.
     pub(super) fn recover(&mut self, id: NodeId, member: &ManagerStatus) -> Checked {
         let missing = |object: String| (RefusalReason::NotFound, object);
-        let cluster = self.state.cluster.clone();
-        let cluster = cluster.ok_or_else(|| missing(Kind::Cluster.to_string()))?;
+        let cluster =
+            self.state.cluster.clone().ok_or_else(|| missing(Kind::Cluster.to_string()))?;
         if self.state.node(id).is_none() {
             return Err(missing(ObjectId::Node(id).to_string()));
         }
@@ -29,11 +29,9 @@ impl Step {
             }
             let mut node = Node::clone(&node);
             let is_recovered = node.id == id;
-            let role = match is_recovered {
-                true => NodeRole::Manager,
-                false => NodeRole::Worker,
-            };
-            (node.spec.role, node.role) = (role, role);
+            let role = if is_recovered { NodeRole::Manager } else { NodeRole::Worker };
+            node.spec.role = role;
+            node.role = role;
             node.manager_status = is_recovered.then(|| member.clone());
             if !is_recovered {
                 node.certificate.renew_now = true;

@@ -8,7 +8,8 @@ use super::Step;
 
 impl Step {
     pub(super) fn scale(&mut self, id: ServiceId, replicas: u64, scaling: &Scaling) {
-        let Some(stored) = self.state.service(id).filter(|it| it.scaling.is_some()) else {
+        let Some(stored) = self.state.service(id).filter(|service| service.scaling.is_some())
+        else {
             return;
         };
         let mut service = Service::clone(stored);
@@ -26,7 +27,7 @@ impl Step {
     }
 
     pub(super) fn date_scale(&self, service: &mut Service) {
-        if let Some(scaling) = service.scaling.as_mut().filter(|it| !it.since.is_set()) {
+        if let Some(scaling) = service.scaling.as_mut().filter(|scaling| !scaling.since.is_set()) {
             scaling.since = self.now;
         }
     }

@@ -38,7 +38,8 @@ fn service(id: u128, name: &str) -> Service {
 
 #[test]
 fn new_spelling_is_stored_without_a_new_spec_version() {
-    let (mut fixture, id) = (Fixture::new(), ServiceId::from_number(1));
+    let mut fixture = Fixture::new();
+    let id = ServiceId::from_number(1);
     fixture.apply(vec![Action::Create(service(1, "web").into())]).unwrap();
     let before = Service::clone(fixture.state.service(id).unwrap());
     let mut changed = before.clone();

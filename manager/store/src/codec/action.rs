@@ -97,8 +97,8 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
         Wire::Update(object) => Action::Update(object_from_wire(*object)?),
         Wire::Remove(removal) => {
             let version = (removal.version != 0).then_some(Version { index: removal.version });
-            let id = ObjectId::parse(removal.kind().into(), &removal.id);
-            let id = id.map_err(|error| ConvertError::new("id", error.to_string()))?;
+            let id = ObjectId::parse(removal.kind().into(), &removal.id)
+                .map_err(|error| ConvertError::new("id", error.to_string()))?;
             Action::Remove { id, version }
         }
         Wire::TaskStatus(report) => Action::TaskStatus {

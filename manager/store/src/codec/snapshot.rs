@@ -26,17 +26,19 @@ const OBJECTS: u32 = 2;
 /// Encodes the complete state as a snapshot.
 #[must_use]
 pub fn encode_snapshot(state: &State) -> Vec<u8> {
-    let last_allocated = state.allocations().all_last_allocated();
-    let last_allocated = last_allocated.map(|(network, subnet, address)| wire::LastAllocated {
-        network_id: network.to_string(),
-        subnet: subnet.to_string(),
-        address: address.to_string(),
-    });
-    let feature_level = state.cluster().map_or(0, |it| it.feature_level);
-    let others = state.objects().take_while(|it| it.as_task().is_none());
+    let last_allocated =
+        state.allocations().all_last_allocated().map(|(network, subnet, address)| {
+            wire::LastAllocated {
+                network_id: network.to_string(),
+                subnet: subnet.to_string(),
+                address: address.to_string(),
+            }
+        });
+    let feature_level = state.cluster().map_or(0, |cluster| cluster.feature_level);
+    let others = state.objects().take_while(|object| object.as_task().is_none());
     let mut bytes = wire::Snapshot {
         index: state.version().index,
-        objects: others.map(|it| object_to_wire(&it).encode_to_vec()).collect(),
+        objects: others.map(|object| object_to_wire(&object).encode_to_vec()).collect(),
         last_allocated: last_allocated.collect(),
         feature_level,
         histories: encode_histories(state),
@@ -58,9 +60,10 @@ fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<
     let mut bytes = Vec::new();
     for task in tasks {
         let service = state.service(task.service_id).filter(|_| shares_specs);
-        let task = match service.is_some_and(|it| Arc::ptr_eq(&it.spec.task, &task.spec)) {
-            true => encode_task_without_spec(task),
-            false => (&***task).into(),
+        let task = if service.is_some_and(|service| Arc::ptr_eq(&service.spec.task, &task.spec)) {
+            encode_task_without_spec(task)
+        } else {
+            (&***task).into()
         };
         let object = Some(wire::object::Object::Task(task));
         encoding::message::encode(OBJECTS, &wire::Object { object }, &mut bytes);
@@ -82,7 +85,8 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, RestoreError> {
 
 /// Decodes all fields except the objects, which are not copied.
 fn split(mut bytes: &[u8]) -> Result<(wire::Snapshot, Vec<&[u8]>), DecodeError> {
-    let (mut message, mut objects) = (wire::Snapshot::default(), Vec::new());
+    let mut message = wire::Snapshot::default();
+    let mut objects = Vec::new();
     while !bytes.is_empty() {
         match encoding::decode_key(&mut bytes)? {
             (OBJECTS, WireType::LengthDelimited) => {
@@ -107,7 +111,8 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
         state.put(object_from_wire(object)?);
         objects = rest;
     }
-    let (mut tasks, mut specs) = (Vec::with_capacity(objects.len()), Specs::new());
+    let mut tasks = Vec::with_capacity(objects.len());
+    let mut specs = Specs::new();
     for batch in objects.chunks(TASKS_AT_ONCE) {
         for part in in_parts(batch, |part| decode_tasks(&state, part)) {
             let part = part?.into_iter();
@@ -137,7 +142,7 @@ fn decode_tasks(state: &State, objects: &[&[u8]]) -> Result<Vec<Arc<Task>>, Deco
             return Err(DecodeError::Missing("task"));
         };
         let service = state.service(parse_id("service_id", &task.service_id)?);
-        let current = service.map(|it| it.spec.task.clone());
+        let current = service.map(|service| service.spec.task.clone());
         if task.spec.is_none() {
             let spec = current.ok_or(DecodeError::Missing("task.spec"))?;
             return Ok(Arc::new(decode_task_with_spec(task, spec)?));
@@ -156,8 +161,8 @@ type Specs = HashMap<(ServiceId, Version), Arc<TaskSpec>>;
 /// Tasks of an earlier version of their service share its spec as well.
 fn with_shared_spec(mut task: Arc<Task>, specs: &mut Specs) -> Arc<Task> {
     if Arc::strong_count(&task.spec) == 1 {
-        let shared = specs.entry((task.service_id, task.spec_version));
-        let shared = shared.or_insert_with(|| task.spec.clone());
+        let shared =
+            specs.entry((task.service_id, task.spec_version)).or_insert_with(|| task.spec.clone());
         if *shared == task.spec {
             Arc::make_mut(&mut task).spec = shared.clone();
         }

@@ -181,10 +181,10 @@ fn objects_of_earlier_versions_are_complete() {
         let mut old = &**content;
         proto::daemon::BackupHeader::decode_length_delimited(&mut old).unwrap();
         let new = encode_snapshot(&decode_snapshot(old).expect(&version));
-        let [old, new] = [old, &new].map(|it| wire::Snapshot::decode(it).unwrap().objects);
+        let [old, new] = [old, &new].map(|bytes| wire::Snapshot::decode(bytes).unwrap().objects);
         assert_eq!(old.len(), new.len(), "{version}");
         for (old, new) in old.iter().zip(&new) {
-            let [old, new] = [old, new].map(|it| wire::Object::decode(&**it).unwrap());
+            let [old, new] = [old, new].map(|bytes| wire::Object::decode(&**bytes).unwrap());
             assert_eq!(old, new, "{version}");
         }
     }
@@ -214,12 +214,13 @@ fn large_snapshots_roundtrip_with_and_without_shared_specs() {
         state.apply(Version { index: 1 }, &transaction).unwrap();
         let bytes = encode_snapshot(&state);
         let decoded = decode_snapshot(&bytes).unwrap();
-        let (service, node) = (service().id, NodeId::from_number(2));
+        let service = service().id;
+        let node = NodeId::from_number(2);
         assert!(decoded.objects().eq(state.objects()));
         assert!(decoded.tasks_of_service(service).eq(state.tasks_of_service(service)));
         assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
         let specs: std::collections::BTreeSet<_> =
-            decoded.tasks().map(|it| Arc::as_ptr(&it.spec)).collect();
+            decoded.tasks().map(|task| Arc::as_ptr(&task.spec)).collect();
         assert_eq!(specs.len(), 2);
         sizes.push(bytes.len());
     }

@@ -90,7 +90,8 @@ fn subnets_of_machines_are_avoided() {
         let mut state = state(pools, vec![]);
         let mut node = types::testing::node(1);
         let description = node.description.as_mut().unwrap();
-        description.network.machine_subnets = used.iter().map(|it| it.parse().unwrap()).collect();
+        description.network.machine_subnets =
+            used.iter().map(|text| text.parse().unwrap()).collect();
         description.network.data_path = vec!["10.3.0.9".parse().unwrap()];
         let transaction = Transaction {
             now: Timestamp::from_secs(1),

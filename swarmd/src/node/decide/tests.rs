@@ -42,7 +42,8 @@ fn after(mut facts: Facts, change: impl FnOnce(&mut Facts)) -> Facts {
 
 fn expired(facts: &mut Facts) {
     if let Some(certificate) = &mut facts.certificate {
-        (certificate.due, certificate.not_after) = (NOW, NOW);
+        certificate.due = NOW;
+        certificate.not_after = NOW;
     }
 }
 
@@ -66,12 +67,13 @@ use LocalNodeState::{Active, Error, Locked, Pending};
 #[test]
 fn new_address_is_used_before_anything_else() {
     for node in [worker(), manager(), after(manager(), expired)] {
-        let moved = after(node, |it| it.has_new_address = true);
+        let moved = after(node, |facts| facts.has_new_address = true);
         let state = status(&moved, NOW).0;
         check(moved, &[ChangeAddress], state);
     }
-    let removed = after(worker(), |it| {
-        (it.has_new_address, it.is_removed) = (true, true);
+    let removed = after(worker(), |facts| {
+        facts.has_new_address = true;
+        facts.is_removed = true;
     });
     check(removed, &[ArchiveState], Active);
 }
@@ -92,87 +94,87 @@ fn unchanged_node_waits_for_its_renewal() {
 fn join() {
     let new = Facts { has_agent: false, is_known: false, ..worker() };
     check(new.clone(), &[StartAgent], Pending);
-    check(after(new, |it| it.has_agent = true), &[], Pending);
+    check(after(new, |facts| facts.has_agent = true), &[], Pending);
     check(worker(), &[], Active);
     // A manager is started with the join, and opened when it has received the state.
-    let joining = after(manager(), |it| {
-        it.membership = Membership::Unknown;
-        it.manager = ManagerState::Running { is_open: false, is_led: false, has_peers: false };
+    let joining = after(manager(), |facts| {
+        facts.membership = Membership::Unknown;
+        facts.manager = ManagerState::Running { is_open: false, is_led: false, has_peers: false };
     });
     check(joining.clone(), &[], Pending);
-    let joined = after(joining, |it| it.membership = Membership::Member);
+    let joined = after(joining, |facts| facts.membership = Membership::Member);
     check(joined, &[OpenControlApi], Pending);
 }
 
 #[test]
 fn restart() {
-    let worker = after(worker(), |it| it.has_agent = false);
+    let worker = after(worker(), |facts| facts.has_agent = false);
     check(worker, &[StartAgent], Active);
-    let manager = after(manager(), |it| {
-        it.has_agent = false;
-        it.manager = ManagerState::Stopped;
-        it.membership = Membership::Unknown;
+    let manager = after(manager(), |facts| {
+        facts.has_agent = false;
+        facts.manager = ManagerState::Stopped;
+        facts.membership = Membership::Unknown;
     });
     check(manager.clone(), &[StartManager, StartAgent], Pending);
     // Other managers reject an expired certificate, so it is renewed before anything starts.
     let expired = after(manager, expired);
     check(expired.clone(), &[RenewCertificate], Pending);
-    let failed = after(expired, |it| {
+    let failed = after(expired, |facts| {
         let now = NOW.plus(Duration::from_secs(1));
-        it.renewal_failed(failed_renewal(true), now);
+        facts.renewal_failed(failed_renewal(true), now);
     });
     check(failed, &[StartManager, StartAgent], Error);
 }
 
 #[test]
 fn failed_agent_is_started_again() {
-    let failed = after(worker(), |it| it.agent_failed(NOW));
+    let failed = after(worker(), |facts| facts.agent_failed(NOW));
     assert_eq!(decide(&failed, NOW), [Wait(NOW.plus(PAUSE_MIN))]);
     check(failed, &[StartAgent], Active);
 }
 
 #[test]
 fn promote() {
-    let promoted = after(worker(), |it| it.noticed(NodeRole::Manager, false));
+    let promoted = after(worker(), |facts| facts.noticed(NodeRole::Manager, false));
     check(promoted.clone(), &[RenewCertificate], Active);
-    let renewed = after(promoted, |it| {
-        it.renewed(certificate(NodeRole::Manager), NOW);
+    let renewed = after(promoted, |facts| {
+        facts.renewed(certificate(NodeRole::Manager), NOW);
     });
     check(renewed.clone(), &[StartManager], Pending);
-    let failed = after(renewed, |it| {
-        it.manager_started(Err("port in use".to_owned()), NOW);
+    let failed = after(renewed, |facts| {
+        facts.manager_started(Err("port in use".to_owned()), NOW);
     });
     check(failed, &[StartManager], Error);
 }
 
 #[test]
 fn demote() {
-    let demoted = after(manager(), |it| it.noticed(NodeRole::Worker, false));
+    let demoted = after(manager(), |facts| facts.noticed(NodeRole::Worker, false));
     check(demoted.clone(), &[RenewCertificate], Active);
-    let renewed = after(demoted, |it| {
-        it.renewed(certificate(NodeRole::Worker), NOW);
+    let renewed = after(demoted, |facts| {
+        facts.renewed(certificate(NodeRole::Worker), NOW);
     });
     check(renewed.clone(), &[StopManager], Pending);
-    let stopped = after(renewed, |it| it.manager = ManagerState::Stopped);
+    let stopped = after(renewed, |facts| facts.manager = ManagerState::Stopped);
     check(stopped.clone(), &[DeleteRaftLog], Active);
-    let deleted = after(stopped, |it| it.raft_log_deleted(Ok(()), NOW));
+    let deleted = after(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
     check(deleted, &[], Active);
 }
 
 #[test]
 fn evicted_from_the_raft_group() {
-    let evicted = after(manager(), |it| {
-        it.manager = ManagerState::Ended;
-        it.membership = Membership::Removed;
+    let evicted = after(manager(), |facts| {
+        facts.manager = ManagerState::Ended;
+        facts.membership = Membership::Removed;
     });
     check(evicted.clone(), &[StopManager], Pending);
-    let stopped = after(evicted, |it| it.manager = ManagerState::Stopped);
+    let stopped = after(evicted, |facts| facts.manager = ManagerState::Stopped);
     check(stopped.clone(), &[DeleteRaftLog], Pending);
-    let deleted = after(stopped, |it| it.raft_log_deleted(Ok(()), NOW));
+    let deleted = after(stopped, |facts| facts.raft_log_deleted(Ok(()), NOW));
     check(deleted.clone(), &[RenewCertificate], Pending);
     // Only a new certificate starts another manager.
     for (role, next) in [(NodeRole::Worker, vec![]), (NodeRole::Manager, vec![StartManager])] {
-        let renewed = after(deleted.clone(), |it| it.renewed(certificate(role), NOW));
+        let renewed = after(deleted.clone(), |facts| facts.renewed(certificate(role), NOW));
         let now = NOW.plus(Duration::from_secs(1));
         let mut decided = decide(&renewed, now);
         decided.retain(|action| !matches!(action, Wait(_)));
@@ -183,46 +185,46 @@ fn evicted_from_the_raft_group() {
 #[test]
 fn removed_from_the_cluster() {
     // One manager's opinion only leads to a request, which a quorum decides.
-    let rejected = after(worker(), |it| it.rejection = Some(Rejection::Node));
+    let rejected = after(worker(), |facts| facts.rejection = Some(Rejection::Node));
     check(rejected.clone(), &[RenewCertificate], Active);
-    let unconfirmed = after(rejected, |it| {
-        it.renewal_failed(failed_renewal(true), NOW);
+    let unconfirmed = after(rejected, |facts| {
+        facts.renewal_failed(failed_renewal(true), NOW);
     });
     check(unconfirmed.clone(), &[RenewCertificate], Error);
-    let removed = after(unconfirmed, |it| it.is_removed = true);
+    let removed = after(unconfirmed, |facts| facts.is_removed = true);
     check(removed, &[ArchiveState], Error);
-    let unknown = after(worker(), |it| {
+    let unknown = after(worker(), |facts| {
         let error = RenewalError { is_unknown: true, ..failed_renewal(true) };
-        it.renewal_failed(error, NOW);
+        facts.renewal_failed(error, NOW);
     });
     check(unknown, &[], Error);
 }
 
 #[test]
 fn certificate_due_or_expired() {
-    let due = after(worker(), |it| it.certificate.as_mut().unwrap().due = NOW);
+    let due = after(worker(), |facts| facts.certificate.as_mut().unwrap().due = NOW);
     check(due.clone(), &[RenewCertificate], Active);
     // Until it expires, users need not know.
-    let failed = after(due, |it| it.renewal_failed(failed_renewal(true), NOW));
+    let failed = after(due, |facts| facts.renewal_failed(failed_renewal(true), NOW));
     check(failed.clone(), &[RenewCertificate], Active);
     check(after(failed, expired), &[RenewCertificate], Error);
 }
 
 #[test]
 fn certificate_refused_by_the_managers() {
-    let refused = after(worker(), |it| it.rejection = Some(Rejection::Certificate));
+    let refused = after(worker(), |facts| facts.rejection = Some(Rejection::Certificate));
     check(refused.clone(), &[RenewCertificate], Active);
-    let failed = after(refused, |it| it.renewal_failed(failed_renewal(true), NOW));
+    let failed = after(refused, |facts| facts.renewal_failed(failed_renewal(true), NOW));
     let (_, text) = status(&failed, NOW);
     assert!(text.starts_with("mutual TLS"), "{text}");
-    let renewed = after(failed, |it| it.renewed(certificate(NodeRole::Worker), NOW));
+    let renewed = after(failed, |facts| facts.renewed(certificate(NodeRole::Worker), NOW));
     check(renewed, &[], Active);
 }
 
 #[test]
 fn exposed_key() {
     for facts in [worker(), manager()] {
-        let exposed = after(facts, |it| it.is_key_exposed = true);
+        let exposed = after(facts, |facts| facts.is_key_exposed = true);
         check(exposed, &[RenewCertificate], Active);
     }
 }
@@ -231,38 +233,38 @@ fn exposed_key() {
 fn locked() {
     let locked = Facts { is_known: true, has_raft_log: true, ..Facts::default() };
     check(locked.clone(), &[], Locked);
-    let unlocked = after(locked.clone(), |it| {
-        it.certificate = Some(certificate(NodeRole::Manager));
+    let unlocked = after(locked.clone(), |facts| {
+        facts.certificate = Some(certificate(NodeRole::Manager));
     });
     check(unlocked, &[StartManager, StartAgent], Pending);
-    let left = after(locked, |it| it.request = Some(Request::Leave));
+    let left = after(locked, |facts| facts.request = Some(Request::Leave));
     check(left, &[DeleteState], Locked);
 }
 
 #[test]
 fn leader_lost() {
-    let leaderless = after(manager(), |it| it.manager = running(false));
+    let leaderless = after(manager(), |facts| facts.manager = running(false));
     check(leaderless.clone(), &[], Active);
     // Without a leader no other manager can renew the certificate.
     let expired = after(leaderless, expired);
     check(expired.clone(), &[RenewCertificate], Active);
-    let failed = after(expired, |it| it.renewal_failed(failed_renewal(true), NOW));
+    let failed = after(expired, |facts| facts.renewal_failed(failed_renewal(true), NOW));
     check(failed.clone(), &[IssueOwnCertificate], Error);
-    let led = after(failed.clone(), |it| it.manager = running(true));
+    let led = after(failed.clone(), |facts| facts.manager = running(true));
     check(led, &[RenewCertificate], Error);
-    let failed_again = after(failed, |it| it.renewal_failed(failed_renewal(false), NOW));
+    let failed_again = after(failed, |facts| facts.renewal_failed(failed_renewal(false), NOW));
     check(failed_again, &[RenewCertificate], Error);
 }
 
 #[test]
 fn storage_failed() {
-    let failed = after(manager(), |it| {
-        it.manager = ManagerState::Ended;
-        it.manager_error = Some("the disk is full".to_owned());
+    let failed = after(manager(), |facts| {
+        facts.manager = ManagerState::Ended;
+        facts.manager_error = Some("the disk is full".to_owned());
     });
     check(failed.clone(), &[StopManager], Error);
     // The log is kept.
-    let stopped = after(failed, |it| it.manager = ManagerState::Stopped);
+    let stopped = after(failed, |facts| facts.manager = ManagerState::Stopped);
     check(stopped, &[StartManager], Error);
 }
 
@@ -271,21 +273,22 @@ fn leave_and_stop() {
     let table = [
         (worker(), vec![DeleteState]),
         (manager(), vec![LeaveRaftGroup, DeleteState]),
-        (after(manager(), |it| it.manager = ManagerState::Stopped), vec![DeleteState]),
+        (after(manager(), |facts| facts.manager = ManagerState::Stopped), vec![DeleteState]),
     ];
     for (facts, actions) in table {
         // Whatever else is due.
         let facts = after(facts, expired);
-        let leaving = after(facts.clone(), |it| it.request = Some(Request::Leave));
+        let leaving = after(facts.clone(), |facts| facts.request = Some(Request::Leave));
         assert_eq!(decide(&leaving, NOW), actions);
-        let stopping = after(facts, |it| it.request = Some(Request::Stop));
+        let stopping = after(facts, |facts| facts.request = Some(Request::Stop));
         assert_eq!(decide(&stopping, NOW), [Stop]);
     }
 }
 
 /// Lets every action of a day have a result after which its cause returns. Returns their number.
 fn repeat(mut facts: Facts, result: impl Fn(&mut Facts, Action, Timestamp)) -> usize {
-    let (mut now, mut actions) = (NOW, 0);
+    let mut now = NOW;
+    let mut actions = 0;
     while now < NOW.plus(DAY) {
         for action in decide(&facts, now) {
             match action {
@@ -334,7 +337,7 @@ fn no_action_repeats_without_pause() {
         assert!((100..max).contains(&count), "{role}: {count}");
     }
     // A manager fails right after each start, cannot start, or is removed from each group.
-    let stopped = after(manager(), |it| it.manager = ManagerState::Stopped);
+    let stopped = after(manager(), |facts| facts.manager = ManagerState::Stopped);
     for error in [None, Some("no permission".to_owned())] {
         let count = repeat(stopped.clone(), |facts, action, now| match action {
             StartManager => {

@@ -28,7 +28,8 @@ impl Connection {
         self.0.get_mut().write_all(request.as_bytes())?;
         let status = self.line()?;
         ensure!(status.starts_with("HTTP/1.1 2"), "{call}: {status}");
-        let (mut length, mut is_chunked) = (0, false);
+        let mut length = 0;
+        let mut is_chunked = false;
         while let Some((name, value)) = self.line()?.split_once(": ") {
             match name {
                 "Content-Length" => length = value.parse()?,

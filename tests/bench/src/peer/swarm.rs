@@ -17,7 +17,8 @@ pub(super) fn create(programs: &Programs, managers: usize, workers: usize) -> Re
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     for number in 0..managers + workers {
         let index = add_node(&mut lab)?;
-        let (first, node) = (lab.node(0), lab.node(index));
+        let first = lab.node(0);
+        let node = lab.node(index);
         if number == 0 {
             call(node, "POST /swarm/init", &addresses(node))?;
         } else {
@@ -107,7 +108,8 @@ pub(super) fn running_tasks(node: &Node) -> Result<Vec<Value>> {
 
 /// Whether a service is created in time.
 pub(super) fn try_create(node: &Node, spec: &Value, timeout: Duration) -> Result<bool> {
-    let (mut stream, body) = (http::connect(node)?, spec.to_string());
+    let mut stream = http::connect(node)?;
+    let body = spec.to_string();
     stream.set_read_timeout(Some(timeout))?;
     let head = "POST /services/create HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json";
     stream

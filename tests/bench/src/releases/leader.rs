@@ -56,7 +56,8 @@ async fn settled(leader: &Machine) -> Result<()> {
     eventually("all tasks", async || {
         let list = leader.control().await?.list_services(ListServicesRequest::default()).await?;
         for view in list.into_inner().services {
-            let problem = view.service.and_then(|it| it.scaling).unwrap_or_default().problem;
+            let problem =
+                view.service.and_then(|service| service.scaling).unwrap_or_default().problem;
             ensure!(
                 view.running_tasks == REPLICAS && problem.is_empty(),
                 "{} tasks run. {problem}",

@@ -74,7 +74,7 @@ fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
         run(Command::new("dpkg-deb").arg("-x").arg(package).arg(lab.dir().join(name)))?;
     }
     let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-        .map(|it| format!("{it}_temp_path {name}/tmp;"))
+        .map(|kind| format!("{kind}_temp_path {name}/tmp;"))
         .concat();
     let config = format!(
         "daemon off; pid {name}.pid; worker_processes auto; events {{}}
@@ -123,9 +123,13 @@ fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
 /// The word at this distance from a marker.
 fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
     let words = words(output);
-    let index =
-        words.iter().position(|it| *it == marker).and_then(|it| it.checked_add_signed(distance));
-    index.and_then(|it| words.get(it).copied()).with_context(|| format!("no {marker} in {output}"))
+    let index = words
+        .iter()
+        .position(|word| *word == marker)
+        .and_then(|position| position.checked_add_signed(distance));
+    index
+        .and_then(|index| words.get(index).copied())
+        .with_context(|| format!("no {marker} in {output}"))
 }
 
 /// HTTP/1.1 on 64 connections. For the latency, each waits before its first request, because wrk would count the

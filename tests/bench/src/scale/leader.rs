@@ -104,7 +104,8 @@ impl Leader {
             ..ServiceSpec::default()
         };
         self.commit([Action::Create(Service::new(id, spec).into())])?;
-        let (service, first) = (self.state.service(id), self.state.tasks_count());
+        let service = self.state.service(id);
+        let first = self.state.tasks_count();
         let mut tasks = vec![];
         for (slot, service) in (1..=replicas).zip(service.into_iter().cycle()) {
             let mut task = Task::new(TaskId::generate(&mut self.ids), service, slot as u64);
@@ -126,7 +127,7 @@ impl Leader {
             let index = self.state.version().index + 1;
             let transaction = codec::decode_transaction(&bytes)?;
             for change in self.state.apply(Version { index }, &transaction)? {
-                self.planners.iter_mut().for_each(|it| it.observe(&change));
+                self.planners.iter_mut().for_each(|planner| planner.observe(&change));
                 self.reports.extend(report(&change, &self.down));
             }
         }

@@ -95,8 +95,8 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
         );
         return client.write_all((head + &page).as_bytes());
     }
-    let response = handler(request.trim_end());
-    let response = response.unwrap_or_else(|error| format!("{}: {error}.", variable("TASK")));
+    let response = handler(request.trim_end())
+        .unwrap_or_else(|error| format!("{}: {error}.", variable("TASK")));
     client.write_all(response.as_bytes())
 }
 
@@ -122,8 +122,10 @@ fn poll_database() {
 }
 
 fn query_database(request: &str) -> io::Result<String> {
-    let address = ("db", PORT).to_socket_addrs()?.next();
-    let address = address.ok_or_else(|| io::Error::other("the database has no address"))?;
+    let address = ("db", PORT)
+        .to_socket_addrs()?
+        .next()
+        .ok_or_else(|| io::Error::other("the database has no address"))?;
     let mut stream = TcpStream::connect_timeout(&address, STEP_MAX)?;
     stream.set_read_timeout(Some(STEP_MAX * 2))?;
     stream.write_all(format!("{request}\n").as_bytes())?;

@@ -47,7 +47,8 @@ fn last_stop(history: &History, event: Time) -> Time {
 }
 
 fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault: &Fault) -> bool {
-    let (span, is_own_node) = (fault.span, fault.nodes.contains(&container.node));
+    let span = fault.span;
+    let is_own_node = fault.nodes.contains(&container.node);
     if at < span.start {
         return false;
     }
@@ -72,7 +73,8 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
 }
 
 fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: &Work) -> bool {
-    let (role, is_own_node) = (container.role, work.node == Some(container.node));
+    let role = container.role;
+    let is_own_node = work.node == Some(container.node);
     let applies = match work.kind {
         WorkKind::Deploy
         | WorkKind::DeployBad

@@ -11,14 +11,16 @@ type Attempts<'a> = BTreeMap<u64, (Span, &'a Outcome)>;
 
 /// Every manager has the acknowledged changes, and all agree on those with an unknown result.
 pub(super) fn changes(history: &History) -> Findings {
-    let (attempts, lists) = (marks(history), &history.end.marks);
+    let attempts = marks(history);
+    let lists = &history.end.marks;
     let Some((first, expected)) = lists.first_key_value() else {
         return vec![(history.finished, "no manager listed its marks".to_owned())];
     };
     let mut findings = compare(&format!("the store of n{}", first + 1), &attempts, expected);
     for (manager, stored) in lists {
         if let Some(mark) = stored.symmetric_difference(expected).next() {
-            let (first, manager) = (first + 1, manager + 1);
+            let first = first + 1;
+            let manager = manager + 1;
             let text = format!("only one of n{first} and n{manager} has mark {mark}");
             findings.push((history.finished, text));
         }

@@ -46,7 +46,8 @@ pub(super) fn check(history: &History) -> Findings {
             .take_while(|(_, other)| other.first_end < group.last_start)
             .find(|(_, other)| group.first_end < other.last_start);
         if let Some((newer, other)) = conflict {
-            let (first, second) = (group.first_end, other.first_end);
+            let first = group.first_end;
+            let second = other.first_end;
             let text = format!(
                 "the register had {value} by {first:.2?} and {newer} by {second:.2?}, but later \
                  {value} again"

@@ -70,7 +70,8 @@ pub(super) fn with_reconnection(span: Span) -> Span {
 /// The periods in which no leader was confirmed, or it changed.
 pub(super) fn leaderless(history: &History) -> Vec<Span> {
     let mut spans = Vec::new();
-    let (mut since, mut leader) = (Time::ZERO, None);
+    let mut since = Time::ZERO;
+    let mut leader = None;
     for sample in &history.leaders {
         let Some(current) = sample.leader else {
             continue;
@@ -79,7 +80,8 @@ pub(super) fn leaderless(history: &History) -> Vec<Span> {
         if span.length() > SLACK || leader.is_some_and(|previous| previous != current) {
             spans.push(span);
         }
-        (since, leader) = (sample.at, Some(current));
+        since = sample.at;
+        leader = Some(current);
     }
     if history.finished > since + SLACK {
         spans.push(Span::new(since, history.finished));
@@ -91,8 +93,10 @@ pub(super) fn leaderless(history: &History) -> Vec<Span> {
 pub(super) fn troubles(history: &History, selects: impl Fn(&Fault) -> bool) -> Vec<Span> {
     let hinders =
         |fault: &Fault| effect(fault) != Effect::Container || fault.kind == FaultKind::PauseShim;
-    let faults = history.faults.iter();
-    let faults = faults.filter(|fault| is_partial(fault) || (hinders(fault) && selects(fault)));
+    let faults = history
+        .faults
+        .iter()
+        .filter(|fault| is_partial(fault) || (hinders(fault) && selects(fault)));
     let spans = faults.map(|fault| fault.span).chain(leaderless(history));
     spans.map(with_reconnection).collect()
 }
@@ -164,8 +168,8 @@ pub(super) fn periods(
 /// The periods in which a service lacked a task. A new replica counts from its first start, because that
 /// may wait for the database.
 pub(super) fn shortages(history: &History, role: Role) -> Vec<Span> {
-    let lives = with_role(history, role).map(|container| life(history, container));
-    let lives: Vec<Span> = lives.collect();
+    let lives: Vec<Span> =
+        with_role(history, role).map(|container| life(history, container)).collect();
     let replicas = &history.web_replicas;
     let changes = replicas.iter().map(|(at, _)| Span::new(*at, *at));
     let mut reached = 0_usize;

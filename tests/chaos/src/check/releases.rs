@@ -7,11 +7,14 @@ use crate::schedule::WorkKind;
 
 /// No client sees a candidate at 0 %, and the replicas stay within their limits.
 pub(super) fn check(history: &History) -> Findings {
-    let answers = history.candidate_answers.iter();
-    let answers = answers
+    let answers = history
+        .candidate_answers
+        .iter()
         .map(|(at, node)| (*at, format!("a candidate at 0 % answered through n{}", node + 1)));
-    let outside = history.web_replicas.iter().filter(|(_, count)| !(2..=4).contains(count));
-    let outside = outside
+    let outside = history
+        .web_replicas
+        .iter()
+        .filter(|(_, count)| !(2..=4).contains(count))
         .map(|(at, count)| (*at, format!("the web service had {count} replicas, not 2 to 4")));
     let broken = history.broken_promises.iter().cloned();
     answers.chain(outside).chain(broken).chain(older_versions(history)).collect()
@@ -59,9 +62,9 @@ mod tests {
 
     #[test]
     fn visible_candidates_and_exceeded_limits_are_rejected() {
-        assert!(accepts(check, |it| it.web_replicas.push((secs(9), 4))));
-        assert!(!accepts(check, |it| it.web_replicas.push((secs(9), 5))));
-        assert!(!accepts(check, |it| it.candidate_answers.push((secs(9), 0))));
+        assert!(accepts(check, |history| history.web_replicas.push((secs(9), 4))));
+        assert!(!accepts(check, |history| history.web_replicas.push((secs(9), 5))));
+        assert!(!accepts(check, |history| history.candidate_answers.push((secs(9), 0))));
     }
 
     #[test]

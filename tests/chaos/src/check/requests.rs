@@ -12,15 +12,16 @@ pub(super) fn check(history: &History) -> Findings {
     let mut excuses: BTreeMap<(usize, bool, bool), Vec<Span>> = BTreeMap::new();
     let mut findings = Vec::new();
     for request in &history.requests {
-        let (node, kind, outcome) = (request.node, request.kind, &request.outcome);
+        let node = request.node;
+        let kind = request.kind;
+        let outcome = &request.outcome;
         if *outcome == Outcome::Done {
             continue;
         }
-        let (is_write, is_routed) =
-            (matches!(kind, RequestKind::Write(_)), kind == RequestKind::Routed);
+        let is_write = matches!(kind, RequestKind::Write(_));
+        let is_routed = kind == RequestKind::Routed;
         let route = Route { history, node, is_write, is_routed };
-        let spans = excuses.entry((node, is_write, is_routed));
-        let spans = spans.or_insert_with(|| route.excuses());
+        let spans = excuses.entry((node, is_write, is_routed)).or_insert_with(|| route.excuses());
         if !spans.iter().any(|span| span.overlaps(request.span))
             && !is_from_unknown_task(history, request)
         {
@@ -111,7 +112,8 @@ impl Route<'_> {
     }
 
     fn of_fault(&self, fault: &Fault) -> Vec<Span> {
-        let (history, span) = (self.history, fault.span);
+        let history = self.history;
+        let span = fault.span;
         let whole = self.until_known(span, &fault.nodes);
         let ending = Span::new(span.end, whole.end);
         let overlaps = |node: usize, effects: &[Effect]| {

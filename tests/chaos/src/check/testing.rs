@@ -24,11 +24,13 @@ pub(crate) fn healthy() -> History {
         start(&mut history, role, node, 0);
     }
     for second in 0..=100 {
-        let (at, leader) = (secs(second), Some(0));
+        let at = secs(second);
+        let leader = Some(0);
         history.leaders.push(LeaderSample { at, leader });
     }
     for second in [6060, 6120] {
-        let (id, scheduled) = (second.to_string(), secs(second));
+        let id = second.to_string();
+        let scheduled = secs(second);
         history.job_runs.push(JobRun { id, scheduled });
     }
     call(&mut history, Call::Write(1), 91, 92, Outcome::Done);

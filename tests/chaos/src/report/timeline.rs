@@ -107,8 +107,7 @@ fn leaders(history: &History) -> Vec<Bar> {
 }
 
 fn faults(history: &History, node: usize) -> Vec<Bar> {
-    let faults = history.faults.iter();
-    let faults = faults.filter(|fault| fault.nodes.contains(&node));
+    let faults = history.faults.iter().filter(|fault| fault.nodes.contains(&node));
     let bars = faults.map(|fault| Bar {
         span: fault.span,
         color: RED,
@@ -119,8 +118,7 @@ fn faults(history: &History, node: usize) -> Vec<Bar> {
 }
 
 fn containers(history: &History, node: usize) -> Vec<Bar> {
-    let containers = history.containers.iter();
-    let containers = containers.filter(|container| container.node == node);
+    let containers = history.containers.iter().filter(|container| container.node == node);
     let bars = containers.map(|container| Bar {
         span: Span::new(container.start, container.end.unwrap_or(history.finished)),
         color: match container.role {
@@ -140,14 +138,17 @@ impl Canvas {
     }
 
     fn text(&mut self, x: f64, top: f64, text: &str) {
-        let (y, text) = (top + ROW - 4.0, escape(text));
+        let y = top + ROW - 4.0;
+        let text = escape(text);
         self.elements
             .push(format!("<text x=\"{x:.1}\" y=\"{y:.1}\" pointer-events=\"none\">{text}</text>"));
     }
 
     /// Draws a vertical line through all rows.
     fn line(&mut self, at: Time, style: &str, details: &str) {
-        let (x, bottom, details) = (self.x(at), self.top, escape(details));
+        let x = self.x(at);
+        let bottom = self.top;
+        let details = escape(details);
         self.elements.push(format!(
             "<path d=\"M{x:.1} 0V{bottom:.1}\" {style}><title>{details}</title></path>"
         ));

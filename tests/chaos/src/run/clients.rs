@@ -94,7 +94,8 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     if cluster.roles().absent.contains(&node) {
         return;
     }
-    let (start, row) = (cluster.clock.now(), unique(node, turn));
+    let start = cluster.clock.now();
+    let row = unique(node, turn);
     let (kind, response) = match turn % 3 {
         0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
         1 => (RequestKind::Page, request(cluster, node, "page")),

@@ -204,7 +204,8 @@ impl Cluster {
             .context("failed to run timeout")?;
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
-        let (name, status) = (node + 1, output.status);
+        let name = node + 1;
+        let status = output.status;
         ensure!(
             status.success() && !errors.contains("the data can be old"),
             "`{line}` on n{name}: {status}: {} {}",
@@ -252,7 +253,8 @@ impl Cluster {
 
     /// Stores the spec of an object of Docker's API, unless its version has changed.
     pub(super) fn put(&self, manager: usize, kind: &str, object: &Value) -> Result<()> {
-        let (id, version) = (text(&object["ID"]), &object["Version"]["Index"]);
+        let id = text(&object["ID"]);
+        let version = &object["Version"]["Index"];
         let call = format!("POST /{kind}/{id}/update?version={version}");
         self.api(manager, &call, &object["Spec"]).map(drop)
     }
@@ -266,8 +268,8 @@ impl Cluster {
         for manager in managers {
             match self.get(manager, "nodes") {
                 Ok(list) => {
-                    let nodes = items(&list).iter().filter_map(ListedNode::parse);
-                    let nodes: Vec<ListedNode> = nodes.collect();
+                    let nodes: Vec<ListedNode> =
+                        items(&list).iter().filter_map(ListedNode::parse).collect();
                     let managers = nodes.iter().filter(|node| node.is_manager);
                     self.roles().managers = managers.map(|node| node.index).collect();
                     return Ok((manager, nodes));

@@ -21,8 +21,8 @@ pub(super) fn wait(cluster: &Cluster) {
     let copied = cluster.retry(WORK_MAX, || check_copies(cluster));
     cluster.observe("copies of images", copied);
     // The command also repairs what it finds, so a second attempt would hide the differences.
-    let verified = cluster.retry(WORK_MAX, || cluster.manager());
-    let verified = verified
+    let verified = cluster
+        .retry(WORK_MAX, || cluster.manager())
         .and_then(|manager| cluster.ctl_within(WORK_MAX, manager, "network verify --format json"));
     cluster.observe("rules and routes", verified);
 }
@@ -45,11 +45,11 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
             continue;
         };
         let name = text(&spec["Name"]);
-        let own = items(&tasks).iter();
-        let own = own.filter(|task| task["ServiceID"] == service["ID"]);
+        let own = items(&tasks).iter().filter(|task| task["ServiceID"] == service["ID"]);
         let mut count = 0;
         for task in own {
-            let (desired, status) = (&task["DesiredState"], &task["Status"]);
+            let desired = &task["DesiredState"];
+            let status = &task["Status"];
             let is_running = status["State"] == "running";
             ensure!(
                 is_running == (desired == "running"),
@@ -91,7 +91,8 @@ fn check_copies(cluster: &Cluster) -> Result<()> {
 }
 
 fn check_nodes(cluster: &Cluster, nodes: &[ListedNode]) -> Result<()> {
-    let (count, expected) = (nodes.len(), cluster.addresses.len());
+    let count = nodes.len();
+    let expected = cluster.addresses.len();
     ensure!(count == expected, "{count} of {expected} nodes are listed");
     for node in nodes {
         let name = node.index + 1;
@@ -115,8 +116,10 @@ fn check_containers(
         expected.push((node.index + 1, format!("local-n{}", node.index + 1)));
     }
     for (_, task) in tasks {
-        let node = nodes.iter().find(|node| node.id == text(&task["NodeID"]));
-        let node = node.context("a task runs on a node that is not listed")?;
+        let node = nodes
+            .iter()
+            .find(|node| node.id == text(&task["NodeID"]))
+            .context("a task runs on a node that is not listed")?;
         expected.push((node.index + 1, text(&task["ID"]).to_owned()));
     }
     let processes = cluster.witness.running().into_iter();

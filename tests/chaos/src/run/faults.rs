@@ -132,7 +132,8 @@ impl<'a> Injector<'a> {
     /// Leaves the fault without nodes if it finds no victim.
     fn inject(&mut self, active: &mut ActiveFault, target: Target) -> Result<()> {
         use FaultKind as Kind;
-        let (cluster, nodes) = (self.cluster, active.fault.nodes.clone());
+        let cluster = self.cluster;
+        let nodes = active.fault.nodes.clone();
         let mut each = nodes.iter().copied();
         match active.fault.kind {
             Kind::KillDaemon => self.signal_daemons(active, SIGKILL),
@@ -238,11 +239,13 @@ impl<'a> Injector<'a> {
 
     fn restore_daemon(&mut self, index: usize) -> Result<()> {
         let cluster = self.cluster;
-        let (lab, now) = (cluster.lab(), cluster.clock.now());
+        let lab = cluster.lab();
+        let now = cluster.clock.now();
         let node = lab.node(index);
         match self.daemons[index] {
             Daemon::Running(pid) if !machine::path_in(node, &format!("/proc/{pid}"))?.exists() => {
-                let (name, log) = (node.name(), node.log_tail(3));
+                let name = node.name();
+                let log = node.log_tail(3);
                 let crash = format!("the daemon of {name} had exited at {now:.1?}: {log}");
                 cluster.print(&crash);
                 cluster.history().end.crashes.push(crash);
@@ -303,7 +306,8 @@ impl ActiveFault {
         // A container has one more PID namespace than its node.
         let mut depth = 1;
         if matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim) {
-            (process, depth) = (shim_of(victim.pid), 0);
+            process = shim_of(victim.pid);
+            depth = 0;
         }
         let pid = process.and_then(|pid| status_number(pid, "NSpid:", depth));
         if let Some(pid) = pid.and_then(|pid| u32::try_from(pid).ok()) {
@@ -318,7 +322,8 @@ impl ActiveFault {
     fn filter_packets(&mut self, cluster: &Cluster) -> Result<()> {
         let mut matches = Vec::new();
         for node in &self.fault.nodes {
-            let (from, to) = (port("iifname", *node), port("oifname", *node));
+            let from = port("iifname", *node);
+            let to = port("oifname", *node);
             match self.fault.kind {
                 FaultKind::OneWayPartition => matches.push(from),
                 FaultKind::Loss => matches.push(format!("{to} numgen random mod 10 0")),

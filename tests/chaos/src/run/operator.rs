@@ -155,7 +155,8 @@ impl<'a> Operator<'a> {
     /// Does work and records it, unless no node is suitable.
     fn perform(&mut self, step: usize, kind: WorkKind, choice: usize) {
         let cluster = self.cluster;
-        let (start, first) = (cluster.clock.now(), choice % cluster.addresses.len());
+        let start = cluster.clock.now();
+        let first = choice % cluster.addresses.len();
         let survey = if is_local(kind) { Ok((first, Vec::new())) } else { cluster.survey(first) };
         self.has_begun = false;
         let (manager, node, result) = match survey {

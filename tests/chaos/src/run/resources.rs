@@ -88,15 +88,17 @@ fn count(node: &Node) -> Result<Counts> {
     let dir = node.dir().to_string_lossy();
     let own: [&str; 2] = [&dir, RUN_DIR];
     let mounts = read("1/mountinfo")?;
-    let mounts = mounts.lines();
-    let mounts = mounts.filter(|line| own.iter().any(|dir| line.contains(dir)));
+    let mounts = mounts.lines().filter(|line| own.iter().any(|dir| line.contains(dir)));
     let entries = std::fs::read_dir(&proc)?.flatten();
     let processes = entries.filter(|entry| {
         let name = entry.file_name();
         name.to_string_lossy().parse::<u32>().is_ok()
     });
-    let daemon = node.pids_of("swarmd")?.into_iter().min();
-    let daemon = daemon.with_context(|| format!("{} has no daemon", node.name()))?;
+    let daemon = node
+        .pids_of("swarmd")?
+        .into_iter()
+        .min()
+        .with_context(|| format!("{} has no daemon", node.name()))?;
     let descriptors = std::fs::read_dir(proc.join(format!("{daemon}/fd")))?;
     // Images and the cache of builds stay by design.
     let state = node.state_dir();

@@ -64,7 +64,8 @@ impl Witness {
                 if is_closed.load(Ordering::SeqCst) {
                     break;
                 }
-                let (processes, clock) = (Arc::clone(&processes), clock.clone());
+                let processes = Arc::clone(&processes);
+                let clock = clock.clone();
                 std::thread::spawn(move || follow(stream, &processes, &clock));
             }
         });
@@ -109,7 +110,9 @@ fn follow(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) ->
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     let greeting = lines.next()?;
     let mut words = greeting.split(' ');
-    let (role, node, name) = (words.next()?, words.next()?, words.next()?);
+    let role = words.next()?;
+    let node = words.next()?;
+    let name = words.next()?;
     let container = Container {
         name: name.to_owned(),
         role: serde_json::from_value(serde_json::Value::from(role)).ok()?,

@@ -134,7 +134,8 @@ impl Generator {
     }
 
     fn add_work(&mut self, minutes: u64) {
-        let (mut deck, mut draws) = (Vec::new(), [0_usize; WORK.len()]);
+        let mut deck = Vec::new();
+        let mut draws = [0_usize; WORK.len()];
         let mut at = Duration::from_secs(2);
         while at.as_secs() + 5 < minutes * 60 {
             let index = self.draw(&mut deck, WORK.len());

@@ -24,7 +24,8 @@ pub(super) fn http1(
 ) -> io::Result<Message> {
     let method = case.get("method", "GET");
     let (framing, body) = message::framed(&case.get("upload", "none"));
-    let (target, version) = (case.get("target", "/"), case.get("version", "1.1"));
+    let target = case.get("target", "/");
+    let version = case.get("version", "1.1");
     let mut head = format!(
         "{method} {target} HTTP/{version}\r\nHost: {}\r\n{framing}",
         case.get("host", "a.test")

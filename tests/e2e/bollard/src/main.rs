@@ -73,9 +73,10 @@ async fn services(docker: &Docker) -> Result<(), Error> {
     let services = docker
         .list_services(None::<query::ListServicesOptions>)
         .await?;
-    let (spec, version) = (services[0].spec.clone(), services[0].version.clone());
+    let spec = services[0].spec.clone();
+let version = services[0].version.clone();
     let options = query::UpdateServiceOptions {
-        version: version.and_then(|it| it.index).expect("a version") as i32,
+        version: version.and_then(|version| version.index).expect("a version") as i32,
         ..Default::default()
     };
     docker

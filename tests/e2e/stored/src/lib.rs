@@ -17,7 +17,7 @@ pub fn archives() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the directory exists");
     let paths = entries.map(|entry| entry.expect("the directory is readable").path());
     let mut archives: Vec<_> =
-        paths.filter(|path| path.extension().is_some_and(|it| it == "xz")).collect();
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "xz")).collect();
     archives.sort();
     archives
 }

@@ -174,7 +174,7 @@ fn certificate_renewal_interrupts_no_write() {
             for (node, of_node) in lab.nodes().iter().zip(&mut seen) {
                 let path = node.dir().join("state/certificates/swarm-node.crt");
                 // The file may be replaced at this moment.
-                of_node.extend(fs::read_to_string(path).ok().filter(|it| it.contains("END")));
+                of_node.extend(fs::read_to_string(path).ok().filter(|pem| pem.contains("END")));
             }
             let least = seen.iter().map(BTreeSet::len).min().unwrap_or(0);
             if least > reported {

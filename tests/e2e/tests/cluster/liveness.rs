@@ -191,8 +191,10 @@ fn node_without_gossip_keeps_its_tasks() {
     let only = "service create -d --name only --network net --constraint node.hostname==n4 web:1";
     lab.node(0).run(only);
     Probe::of_service(&lab, 0, "only", 1).unwrap();
-    let (client, far) = (on(&probes, 1), on(&probes, NODES - 1));
-    let (web, all) = (vip(client), probes.iter().collect::<Vec<_>>());
+    let client = on(&probes, 1);
+    let far = on(&probes, NODES - 1);
+    let web = vip(client);
+    let all = probes.iter().collect::<Vec<_>>();
 
     // Gossip continues while the daemon is replaced.
     let last = lab.node(NODES - 1);
@@ -201,8 +203,8 @@ fn node_without_gossip_keeps_its_tasks() {
         last.start_daemon().unwrap();
         wait_for_gossip(last, NODES - 1, 0);
         wait_answers(far, web, &all);
-        let missed = gossip_log(lab.node(1)).into_iter();
-        let missed: Vec<String> = missed.filter(|line| !line.contains("lost=0")).collect();
+        let missed: Vec<String> =
+            gossip_log(lab.node(1)).into_iter().filter(|line| !line.contains("lost=0")).collect();
         assert!(missed.is_empty(), "after signal {signal}: {missed:?}");
     }
 

@@ -239,7 +239,7 @@ fn locked_manager_encrypts_its_state_and_requires_unlock_key() {
     for node in lab.nodes() {
         let log = node.log_tail(usize::MAX);
         assert!(log.len() > 100);
-        for secret in secrets.iter().filter(|it| it.starts_with("SWM")) {
+        for secret in secrets.iter().filter(|secret| secret.starts_with("SWM")) {
             assert!(!log.contains(secret.as_str()), "{} logged a secret", node.name());
         }
         assert!(!log.contains("PRIVATE KEY"), "{} logged a key", node.name());
@@ -268,7 +268,9 @@ fn daemon_drops_unneeded_privileges() {
     };
     let permitted = u64::from_str_radix(&field("CapPrm:"), 16).unwrap();
     let bounding = u64::from_str_radix(&field("CapBnd:"), 16).unwrap();
-    let (sys_module, sys_boot, sys_admin) = (1 << 16, 1 << 22, 1 << 21);
+    let sys_module = 1 << 16;
+    let sys_boot = 1 << 22;
+    let sys_admin = 1 << 21;
     assert_eq!(permitted & (sys_module | sys_boot), 0, "{status}");
     assert_eq!(permitted & sys_admin, sys_admin & bounding, "{status}");
     assert_eq!(field("Umask:"), "0077");

@@ -115,7 +115,7 @@ impl Info {
     /// Addresses of the managers that it knows. On managers, these are the voters.
     fn managers(&self) -> BTreeSet<&str> {
         let managers = self.0["RemoteManagers"].as_array().unwrap();
-        managers.iter().filter_map(|it| it["Addr"].as_str()).collect()
+        managers.iter().filter_map(|manager| manager["Addr"].as_str()).collect()
     }
 }
 
@@ -197,10 +197,7 @@ impl Sequence<'_> {
 
     fn leave(&mut self, machine: usize) -> Result<String, String> {
         // Without --force, only workers leave.
-        let force = match self.is_expendable(machine) {
-            true => "--force",
-            false => "",
-        };
+        let force = if self.is_expendable(machine) { "--force" } else { "" };
         self.ids[machine] = None;
         self.command(machine, &format!("leave {force}"))
     }
@@ -209,7 +206,7 @@ impl Sequence<'_> {
     fn remove(&mut self, manager: usize, id: &str) -> Result<String, String> {
         let list = ["node", "ls", "--format", "{{.Status}} {{.ID}}"];
         let list = self.lab.node(manager).ctl(&list).unwrap_or_default();
-        let down: Vec<&str> = list.lines().filter_map(|it| it.strip_prefix("Down ")).collect();
+        let down: Vec<&str> = list.lines().filter_map(|line| line.strip_prefix("Down ")).collect();
         let remove = match down.len() {
             0 => format!("node rm --force {id}"),
             count => format!("node rm {}", down[self.random.below(count)]),
@@ -228,18 +225,16 @@ impl Sequence<'_> {
             .unwrap();
         let output = child.wait_with_output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        let result = match output.status.success() {
-            true => "done",
-            false => &errors,
-        };
+        let result = if output.status.success() { "done" } else { &errors };
         assert!(!result.is_empty(), "`{text}` failed without a reason");
         self.report(&format!("n{}: {text}: {result} ({:?})", machine + 1, start.elapsed()));
-        let verb = words(text).into_iter().find(|it| *it != "node");
+        let verb = words(text).into_iter().find(|word| *word != "node");
         let result = format!("{}: {result}", verb.unwrap_or_default());
         *self.results.entry(result).or_default() += 1;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(errors),
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(errors)
         }
     }
 
@@ -264,7 +259,7 @@ impl Sequence<'_> {
         }
         if let Some(id) = self.ids[machine].take() {
             let (_, objects) = self.leader();
-            let is_declared = objects.iter().any(|it| it.id() == id);
+            let is_declared = objects.iter().any(|object| object.id() == id);
             assert!(!is_declared, "n{} has left, but no one asked it to", machine + 1);
         }
         None
@@ -273,7 +268,7 @@ impl Sequence<'_> {
     /// Running machines that are managers.
     fn managers(&self) -> Vec<usize> {
         let is_manager = |machine: &usize| {
-            self.is_running[*machine] && self.info(*machine).is_ok_and(|it| it.is_manager())
+            self.is_running[*machine] && self.info(*machine).is_ok_and(|info| info.is_manager())
         };
         (0..MACHINES).filter(is_manager).collect()
     }
@@ -296,7 +291,7 @@ impl Sequence<'_> {
             for manager in &managers {
                 let objects = self.objects(*manager)?;
                 let name = self.lab.node(*manager).name();
-                if objects.iter().any(|it| it.is_leader() && it.hostname() == name) {
+                if objects.iter().any(|object| object.is_leader() && object.hostname() == name) {
                     // A new leader has applied all previous changes once it accepts one.
                     let label = format!("time={}", self.start.elapsed().as_millis());
                     let update = ["node", "update", "--label-add", &label, "self"];
@@ -323,12 +318,16 @@ impl Sequence<'_> {
     /// members.
     fn is_expendable(&self, machine: usize) -> bool {
         let (managers, objects) = self.leader();
-        let others = managers.iter().filter(|it| **it != machine);
-        let others: BTreeSet<String> =
-            others.filter_map(|it| Some(self.info(*it).ok()?.node_id().to_owned())).collect();
-        let members = objects.iter().filter(|it| it.is_manager() || it.member().is_some());
-        let (alive, dead): (Vec<&Object>, _) = members.partition(|it| others.contains(it.id()));
-        let remaining = alive.iter().filter(|it| it.is_manager() && it.is_reachable());
+        let others: BTreeSet<String> = managers
+            .iter()
+            .filter(|other| **other != machine)
+            .filter_map(|other| Some(self.info(*other).ok()?.node_id().to_owned()))
+            .collect();
+        let members =
+            objects.iter().filter(|object| object.is_manager() || object.member().is_some());
+        let (alive, dead): (Vec<&Object>, _) =
+            members.partition(|object| others.contains(object.id()));
+        let remaining = alive.iter().filter(|object| object.is_manager() && object.is_reachable());
         remaining.count() > dead.len()
     }
 
@@ -349,9 +348,12 @@ impl Sequence<'_> {
                     drop(self.leave(machine));
                 }
             }
-            let is_used = |it: &Object| self.ids.iter().flatten().any(|id| id == it.id());
-            let is_old = |it: &&Object| !is_used(it) && !it.hostname().starts_with("raft-member");
-            let old: Vec<String> = objects.iter().filter(is_old).map(|it| it.id().into()).collect();
+            let is_used = |object: &Object| self.ids.iter().flatten().any(|id| id == object.id());
+            let is_old = |object: &&Object| {
+                !is_used(object) && !object.hostname().starts_with("raft-member")
+            };
+            let old: Vec<String> =
+                objects.iter().filter(is_old).map(|object| object.id().into()).collect();
             for id in old {
                 drop(self.command(managers[0], &format!("node demote {id}")));
                 drop(self.command(managers[0], &format!("node rm --force {id}")));
@@ -369,10 +371,12 @@ impl Sequence<'_> {
     fn is_lost(&self, machine: usize, managers: &[usize], objects: &[Object]) -> bool {
         let known = self.info(machine).unwrap();
         // One that was removed meanwhile still counts itself as a manager.
-        let exists = objects.iter().any(|it| it.id() == known.node_id());
-        let managers = managers.iter().filter(|it| exists || **it != machine);
-        let mut managers = managers.map(|it| self.lab.node(*it).address());
-        !managers.any(|it| known.managers().contains(&*format!("{it}:2377")))
+        let exists = objects.iter().any(|object| object.id() == known.node_id());
+        let mut managers = managers
+            .iter()
+            .filter(|other| exists || **other != machine)
+            .map(|other| self.lab.node(*other).address());
+        !managers.any(|address| known.managers().contains(&*format!("{address}:2377")))
     }
 
     fn check(&self, manager: usize) -> Result<()> {

@@ -38,9 +38,12 @@ fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
         let is_ready = |(node, is_manager): &(usize, bool)| {
             let start = format!("Ready:{}:", lab.node(*node).name());
             let status = nodes.lines().find_map(|line| line.strip_prefix(&*start));
-            status.is_some_and(|status| match is_manager {
-                true => matches!(status, "Leader" | "Reachable"),
-                false => status.is_empty(),
+            status.is_some_and(|status| {
+                if *is_manager {
+                    matches!(status, "Leader" | "Reachable")
+                } else {
+                    status.is_empty()
+                }
             })
         };
         Ok(if expected.iter().all(is_ready) { Ok(()) } else { Err(nodes) })
@@ -52,8 +55,7 @@ fn wait_nodes(lab: &Lab, asked: usize, expected: &[(usize, bool)]) {
 fn wait_joined(lab: &Lab) {
     for manager in &lab.nodes()[..MANAGERS] {
         wait_for("the managers to join the Raft group", || {
-            let nodes = manager.ctl(&["node", "ls"]);
-            let nodes = nodes.map_err(|error| error.to_string());
+            let nodes = manager.ctl(&["node", "ls"]).map_err(|error| error.to_string());
             Ok(nodes.and_then(|nodes| {
                 if nodes.contains("raft-member-") {
                     return Err(nodes);
@@ -90,16 +92,18 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let is_over = &is_over;
-        let writers = (0..MANAGERS).map(|manager| {
-            let prefix = format!("r{}m{manager}", loss.round);
-            let writer = scope.spawn(move || write(lab.node(manager), &prefix, is_over));
-            (manager, writer)
-        });
-        let writers: Vec<_> = writers.collect();
+        let writers: Vec<_> = (0..MANAGERS)
+            .map(|manager| {
+                let prefix = format!("r{}m{manager}", loss.round);
+                let writer = scope.spawn(move || write(lab.node(manager), &prefix, is_over));
+                (manager, writer)
+            })
+            .collect();
         // The moment of the loss, not a wait for a condition.
         std::thread::sleep(loss.moment);
-        let kills = loss.lost.iter();
-        let kills: Vec<_> = kills
+        let kills: Vec<_> = loss
+            .lost
+            .iter()
             .map(|manager| scope.spawn(move || lab.node(*manager).stop_daemon(9).unwrap()))
             .collect();
         kills.into_iter().for_each(|kill| kill.join().unwrap());
@@ -135,7 +139,8 @@ mod slow {
         };
         lab.form_swarm(1, 2).unwrap();
         run_web(&lab, 0);
-        let (key, wrong) = (lab.dir().join("key"), lab.dir().join("wrong"));
+        let key = lab.dir().join("key");
+        let wrong = lab.dir().join("wrong");
         std::fs::write(&key, "correct horse").unwrap();
         std::fs::write(&wrong, "battery staple").unwrap();
         let file = lab.dir().join("swarm.backup");
@@ -252,14 +257,14 @@ impl Loss {
         Self {
             round,
             survivor,
-            lost: (0..MANAGERS).filter(|it| *it != survivor).collect(),
+            lost: (0..MANAGERS).filter(|index| *index != survivor).collect(),
             moment: Duration::from_millis((LOSS_MS.start + random.below(LOSS_MS.len())) as u64),
             is_wiped: round % 2 == 1,
         }
     }
 
     fn remaining(&self) -> impl Iterator<Item = usize> {
-        (0..NODES).filter(|it| !self.lost.contains(it))
+        (0..NODES).filter(|index| !self.lost.contains(index))
     }
 
     /// Containers of the remaining nodes.
@@ -293,12 +298,12 @@ impl Loss {
 
     /// The lost managers return or are replaced, and become managers again.
     fn replace(&self, lab: &mut Lab) {
-        match self.is_wiped {
-            true => replace(lab, self.survivor, &self.lost),
-            false => bring_back(lab, self.survivor, &self.lost),
+        if self.is_wiped {
+            replace(lab, self.survivor, &self.lost)
+        } else {
+            bring_back(lab, self.survivor, &self.lost)
         }
-        let names = self.lost.iter().map(|node| lab.node(*node).name());
-        let names: Vec<_> = names.collect();
+        let names: Vec<_> = self.lost.iter().map(|node| lab.node(*node).name()).collect();
         let promote = format!("node promote {}", names.join(" "));
         lab.node(self.survivor).run(&promote);
     }
@@ -428,9 +433,8 @@ fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
     let init = ["init", "--advertise-addr", &address];
     for delay in [0, 50, 100, 200].map(Duration::from_millis) {
         node.start_daemon().unwrap();
-        let mut command = node.ctl_command(&init);
-        let command = command.stdout(Stdio::null()).stderr(Stdio::null());
-        let client = command.spawn().unwrap();
+        let client =
+            node.ctl_command(&init).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         wait_for("the identity", || {
             let found = key.exists().then_some(());
             Ok(found.ok_or_else(|| "there is none".to_owned()))

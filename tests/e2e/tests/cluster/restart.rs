@@ -54,7 +54,8 @@ fn containers_survive_daemon_restarts() {
 
 /// Requests the page of the service until `is_over`. Returns the number of requests and the errors.
 fn request_pages(lab: &Lab, is_over: &AtomicBool) -> (usize, Vec<String>) {
-    let (mut requests, mut errors) = (0, vec![]);
+    let mut requests = 0;
+    let mut errors = vec![];
     while !is_over.load(Ordering::Relaxed) {
         requests += 1;
         let page = lab.fetch(lab.node(0).address(), WEB_PORT, "/");
@@ -89,8 +90,9 @@ mod slow {
         for service in ["web", "db"] {
             demo.wait_replicas(service, "5/5").unwrap();
         }
-        let (lab, before, is_over) =
-            (&*demo.lab, containers(demo.lab).unwrap(), AtomicBool::new(false));
+        let lab = &*demo.lab;
+        let before = containers(demo.lab).unwrap();
+        let is_over = AtomicBool::new(false);
         let (requests, errors) = std::thread::scope(|scope| {
             let client = scope.spawn(|| request_pages(lab, &is_over));
             // A worker, and then two of three managers.

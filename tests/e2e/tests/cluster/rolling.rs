@@ -101,7 +101,7 @@ fn rolling_updates_lose_no_request() {
             let image = &service[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
             let state = &service[0]["UpdateStatus"]["State"];
             let name = format!("checked:{version}");
-            let is_new = image.as_str().is_some_and(|it| it.starts_with(&name));
+            let is_new = image.as_str().is_some_and(|image| image.starts_with(&name));
             let is_done = is_new && state == "completed";
             Ok(if is_done { Ok(()) } else { Err(format!("{image}: {state}")) })
         })
@@ -160,7 +160,8 @@ mod slow {
             let running = tasks.lines().filter_map(|line| line.split_once("=Running"));
             anyhow::Ok(running.map(|(id, _)| id.to_owned()).collect::<Vec<_>>())
         };
-        let (lost, tasks) = (lab.node(NODES - 1), running().unwrap());
+        let lost = lab.node(NODES - 1);
+        let tasks = running().unwrap();
         let containers = lost.container_pids().unwrap();
         lost.plug(false).unwrap();
         eventually("a replacement", || Ok(running()?.len() == tasks.len() + 1)).unwrap();

@@ -17,10 +17,7 @@ fn status(node: &Node) -> String {
 fn partition(lab: &Lab, node: usize, others: &[usize], is_cut: bool) {
     for other in others {
         for (from, to) in [(node, *other), (*other, node)] {
-            let changed = match is_cut {
-                true => lab.cut(from, to),
-                false => lab.mend(from, to),
-            };
+            let changed = if is_cut { lab.cut(from, to) } else { lab.mend(from, to) };
             changed.unwrap();
         }
     }
@@ -46,7 +43,7 @@ mod slow {
         demo.lab.node(0).run(&update);
         let leader = demo.leader().unwrap();
         let lagging = (leader + 1) % MANAGERS;
-        let healthy: Vec<usize> = (0..MANAGERS).filter(|it| *it != lagging).collect();
+        let healthy: Vec<usize> = (0..MANAGERS).filter(|index| *index != lagging).collect();
         partition(demo.lab, lagging, &healthy, true);
 
         // The partitioned manager misses this join.

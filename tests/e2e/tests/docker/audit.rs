@@ -33,7 +33,8 @@ fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
         return;
     };
     lab.form_swarm(2, 0).unwrap();
-    let (first, second) = (lab.node(0), lab.node(1));
+    let first = lab.node(0);
+    let second = lab.node(1);
     let overlay = r#"{"Name": "net", "Driver": "overlay"}"#;
     check_statuses(first, &[("POST /networks/create", overlay, 201)]);
     check_statuses(second, &[("GET /networks/net", "", 200)]);

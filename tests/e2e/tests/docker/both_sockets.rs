@@ -138,7 +138,8 @@ fn both_sockets_give_the_same_answers() {
 fn lists(node: &Node) -> Vec<String> {
     let [web, _] = Container.find(node, "web");
     let [front, _] = Network.find(node, "front");
-    let (web, front) = (web.unwrap(), front.unwrap());
+    let web = web.unwrap();
+    let front = front.unwrap();
     let mut differences = vec![];
     for (kind, filters, expected) in LISTS {
         let filters = filters.replace("$web", &web).replace("$front", &front);

@@ -210,11 +210,12 @@ fn invalid_requests(node: &Node) {
     let containers = node.state_dir().join("worker/builds/containers");
     let count = || {
         std::fs::read_dir(&containers)
-            .map(|all| all.flatten().filter(|it| it.path().is_dir()).count())
+            .map(|all| all.flatten().filter(|entry| entry.path().is_dir()).count())
     };
     let before = count().unwrap();
     for is_requested in [true, false] {
-        let (mut stream, text) = (http::connect(node).unwrap(), "FROM busybox\nRUN sleep 1000");
+        let mut stream = http::connect(node).unwrap();
+        let text = "FROM busybox\nRUN sleep 1000";
         let head = "POST /build?buildid=a HTTP/1.1\r\nConnection: close\r\nContent-Length";
         write!(stream, "{head}: {}\r\n\r\n{text}", text.len()).unwrap();
         eventually("the step", || Ok(count()? > before)).unwrap();

@@ -117,7 +117,8 @@ fn invalid_messages(node: &Node) {
              Content-Type: application/json\r\n{headers}\r\n\r\n{body}"
         )
     };
-    let (chunked, length) = ("Transfer-Encoding: chunked", SERVICE.len());
+    let chunked = "Transfer-Encoding: chunked";
+    let length = SERVICE.len();
     let lengths = format!("Content-Length: {length}\r\nContent-Length: 1");
     let credentials = format!("X-Registry-Auth: hunter2{}", "a".repeat(200_000));
     for (message, status) in [

@@ -23,13 +23,13 @@ fn create_client(node: &Node, docker: &Docker, name: &str, role: &str) -> anyhow
 #[test]
 fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     let options = ["--docker-listen=0.0.0.0:2376", "--docker-name=swarm.test"];
-    let lab = has_containers().then(|| swarm_e2e::lab_with(&options));
-    let Some(mut lab) = lab.flatten() else {
+    let Some(mut lab) = has_containers().then(|| swarm_e2e::lab_with(&options)).flatten() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    let (manager, worker) = (lab.node(0), lab.node(1));
+    let manager = lab.node(0);
+    let worker = lab.node(1);
     let Some(docker) = Docker::new(manager) else {
         return;
     };
@@ -50,9 +50,13 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     containers(manager, &docker);
 
     let logs = format!("{operator} service logs --raw --follow web");
-    let mut follow = docker.program("sh");
-    let follow = follow.args(["-c", &logs]).stdout(Stdio::piped());
-    let mut follow = follow.stderr(Stdio::null()).spawn().unwrap();
+    let mut follow = docker
+        .program("sh")
+        .args(["-c", &logs])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "up");
     manager.ctl(&["client", "rm", "operator"]).unwrap();
@@ -69,7 +73,8 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
 }
 
 fn refusals(node: &Node, docker: &Docker) {
-    let (operator, reader) = (remote(node, "operator"), remote(node, "reader"));
+    let operator = remote(node, "operator");
+    let reader = remote(node, "reader");
     let names = docker.sh(&format!("{reader} service ls --format {{{{.Name}}}}"));
     assert_eq!(names.unwrap(), "web\n");
     let token = docker.sh(&format!("{reader} swarm join-token -q manager"));
@@ -103,7 +108,8 @@ fn refusals(node: &Node, docker: &Docker) {
 
 /// Only operators reach containers without a service.
 fn containers(node: &Node, docker: &Docker) {
-    let (operator, reader) = (remote(node, "operator"), remote(node, "reader"));
+    let operator = remote(node, "operator");
+    let reader = remote(node, "reader");
     let run = format!("echo in | {operator} run -i --name own busybox:1 /bin/busybox cat");
     assert_eq!(docker.sh(&run).unwrap(), "in\n");
     assert_eq!(docker.sh(&format!("{operator} logs own")).unwrap(), "in\n");

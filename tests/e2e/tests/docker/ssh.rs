@@ -30,7 +30,8 @@ fn link_to_swarmctl_serves_ssh_and_scripts() {
     fs::create_dir(&programs).unwrap();
     symlink(&lab.programs().swarmctl, programs.join("docker")).unwrap();
     let script = SSH.replace("NODE_PID", &node.pid().unwrap().to_string());
-    let (path, socket) = (programs.display(), node.socket());
+    let path = programs.display();
+    let socket = node.socket();
     let variables = format!("PATH={path} SWARM_HOST=unix://{}", socket.display());
     let script = script.replace("NODE_VARIABLES", &variables);
     let ssh = docker.dir().join("ssh");

@@ -16,8 +16,7 @@ const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
 
 /// Free addresses of each subnet, from `network inspect`.
 fn free(lab: &Lab, node: usize) -> Vec<u64> {
-    let object = lab.node(node).ctl_json(&["network", "inspect", "tight"]);
-    let object = object.unwrap();
+    let object = lab.node(node).ctl_json(&["network", "inspect", "tight"]).unwrap();
     let subnets = object[0]["IPAM"]["Config"].as_array().unwrap();
     let free = subnets.iter().map(|one| one["Free"].as_u64().unwrap());
     free.collect()
@@ -71,12 +70,13 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     lab.node(manager).run("service scale -d wide=6");
     let late = Probe::of_service(&lab, manager, "late", 2).unwrap();
     let wide = Probe::of_service(&lab, manager, "wide", 6).unwrap();
-    let (late, wide) = (addresses(&late), addresses(&wide));
+    let late = addresses(&late);
+    let wide = addresses(&wide);
     let distinct: BTreeSet<IpAddr> = late.values().chain(wide.values()).copied().collect();
     assert_eq!(distinct.len(), 8, "{late:?} {wide:?}");
     for (task, address) in &wide {
         let before = placed.get(task);
-        assert!(before.is_none_or(|it| it == address), "{task} kept its address");
+        assert!(before.is_none_or(|before| before == address), "{task} kept its address");
     }
 }
 

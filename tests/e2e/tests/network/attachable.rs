@@ -31,7 +31,8 @@ fn reaches(node: &Node, container: &str, name: &str, address: &str) {
 fn misses(node: &Node, container: &str, name: &str) {
     let look_up = ["exec", container, BUSYBOX, "ping", "-c1", "-w2", name];
     wait_for(&format!("{name} to be unknown"), || {
-        let unknown = node.ctl(&look_up).is_err_and(|it| it.to_string().contains("bad address"));
+        let unknown =
+            node.ctl(&look_up).is_err_and(|error| error.to_string().contains("bad address"));
         Ok(unknown.then_some(()).ok_or("it is known".to_owned()))
     })
     .unwrap();
@@ -40,7 +41,8 @@ fn misses(node: &Node, container: &str, name: &str) {
 #[test]
 fn local_containers_use_attachable_networks() {
     let Some(lab) = swarm() else { return };
-    let (manager, worker) = (lab.node(0), lab.node(1));
+    let manager = lab.node(0);
+    let worker = lab.node(1);
     manager.run("network create --attachable --subnet 10.60.0.0/24 front");
     manager.run("network create --subnet 10.61.0.0/24 closed");
     manager

@@ -14,12 +14,13 @@ const SUBNETS: [&str; 2] = ["10.61.0.0/24", "10.62.0.0/24"];
 fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
     let pairs = SUBNETS.map(|subnet| {
         let address =
-            wait_for("an address", || Ok(to.address_in(subnet).map_err(|it| it.to_string())));
+            wait_for("an address", || Ok(to.address_in(subnet).map_err(|error| error.to_string())));
         let address = SocketAddr::new(address.unwrap(), 0);
         let listener = to.within(|| Ok(TcpListener::bind(address)?)).unwrap();
         let address = listener.local_addr().unwrap();
-        let sender =
-            wait_for("a connection", || Ok(from.connect(address).map_err(|it| it.to_string())));
+        let sender = wait_for("a connection", || {
+            Ok(from.connect(address).map_err(|error| error.to_string()))
+        });
         (sender.unwrap(), listener.accept().unwrap().0)
     });
     let start = Instant::now();
@@ -47,7 +48,8 @@ fn bandwidth_is_limited_on_all_networks_together() {
     node.run(&format!("service create -d --name slow --network one -p 8000:8080 {limits} web:1"));
     node.run("service create -d --name free --network one --network two web:1");
     let task = |service| Probe::of_service(&lab, 0, service, 1).unwrap().remove(0);
-    let (slow, free) = (task("slow"), task("free"));
+    let slow = task("slow");
+    let free = task("free");
     node.run("network connect two slow.1");
 
     // One second each, less the first burst.
@@ -56,7 +58,7 @@ fn bandwidth_is_limited_on_all_networks_together() {
         assert!(duration > Duration::from_millis(900), "{bytes}: {duration:?}");
     }
     wait_for("the published port", || {
-        Ok(lab.fetch(node.address(), 8000, "/").map_err(|it| it.to_string()))
+        Ok(lab.fetch(node.address(), 8000, "/").map_err(|error| error.to_string()))
     })
     .unwrap();
 

@@ -89,7 +89,8 @@ fn running_tasks_are_connected_and_disconnected() {
     lab.node(0).run(&format!("{create} node.hostname==n2 {on}"));
     let host = "--name stack --network host --env PORT=9999 web:1";
     lab.node(0).run(&format!("{create} node.hostname==n1 {host}"));
-    let (bare, on) = (task(&lab, "bare"), task(&lab, "on"));
+    let bare = task(&lab, "bare");
+    let on = task(&lab, "on");
     task(&lab, "stack");
     refusals(&lab);
 
@@ -134,8 +135,10 @@ fn running_tasks_are_connected_and_disconnected() {
 /// A DNS server outside the cluster that returns the same IPv4 address for every name.
 fn name_server(lab: &Lab) -> SocketAddr {
     let [address, _] = lab.outside_addresses();
-    let socket = lab.outside(|| Ok(UdpSocket::bind((address, 53))?));
-    let socket = socket.context("listening for queries").unwrap();
+    let socket = lab
+        .outside(|| Ok(UdpSocket::bind((address, 53))?))
+        .context("listening for queries")
+        .unwrap();
     let at = socket.local_addr().unwrap();
     serve_names(socket);
     at
@@ -147,7 +150,8 @@ fn serve_names(socket: UdpSocket) {
         while let Ok((length, from)) = socket.recv_from(&mut packet) {
             let question = &packet[12..length];
             let name = question.iter().position(|byte| *byte == 0).unwrap_or(0);
-            let (question, of) = (&question[..name + 5], question[name + 2]);
+            let of = question[name + 2];
+            let question = &question[..name + 5];
             let responses = u8::from(of == 1);
             let mut reply = packet[..2].to_vec();
             reply.extend([0x81, 0x80, 0, 1, 0, responses, 0, 0, 0, 0]);
@@ -220,8 +224,8 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     let publish = "--publish target=8080,mode=host web:1";
     lab.node(0).run(&format!("{create} chosen {publish}"));
     let shown = listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
-    let port = shown.split("*:").nth(1).and_then(|rest| rest.split("->").next());
-    let port: u16 = port.unwrap().parse().unwrap();
+    let port: u16 =
+        shown.split("*:").nth(1).and_then(|rest| rest.split("->").next()).unwrap().parse().unwrap();
     let page = wait_for("a page at the port", || {
         let page = lab.fetch(lab.node(0).address(), port, "/");
         Ok(page.map_err(|error| format!("{error:#}")))

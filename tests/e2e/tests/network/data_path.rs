@@ -25,7 +25,8 @@ fn ip(node: &Node, args: &[&str]) -> String {
 
 /// Adds a second network between two nodes, with IPv4 and IPv6.
 fn lay_wire(lab: &Lab) {
-    let (one, two) = (lab.node(0), lab.node(1));
+    let one = lab.node(0);
+    let two = lab.node(1);
     let there = two.namespace();
     ip(one, &["link", "add", "data0", "type", "veth", "peer", "data0", "netns", there]);
     for (number, node) in [(1, one), (2, two)] {
@@ -47,7 +48,8 @@ fn refused(node: &Node, args: &[&str], words: &str) {
 
 /// The first node uses an interface name, the second one an address.
 fn form(lab: &Lab) {
-    let (one, two) = (lab.node(0), lab.node(1));
+    let one = lab.node(0);
+    let two = lab.node(1);
     let address = one.address().to_string();
     let init = ["init", "--advertise-addr", &address, "--data-path-addr"];
     refused(one, &[&init[..], &["data9"]].concat(), "nor an interface");

@@ -153,8 +153,8 @@ fn stopping_tasks_complete_their_requests() {
             Ok(())
         });
         for (at, mut open) in begun {
-            let response = open.response();
-            let response = response.unwrap_or_else(|error| panic!("{command}, by {at}: {error:#}"));
+            let response =
+                open.response().unwrap_or_else(|error| panic!("{command}, by {at}: {error:#}"));
             assert!(response.starts_with("hello from"), "{response}");
         }
     }

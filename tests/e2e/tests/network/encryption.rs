@@ -61,7 +61,8 @@ fn exchange(from: &Probe, to: &Probe, subnet: &str, text: &str) -> Result<()> {
         socket.set_read_timeout(Some(ANSWER_MAX))?;
         Ok(socket)
     };
-    let (server, client) = (to.within(|| bind(to_address))?, from.within(|| bind(any))?);
+    let server = to.within(|| bind(to_address))?;
+    let client = from.within(|| bind(any))?;
     client.send_to(text.as_bytes(), to_address)?;
     let (length, sender) =
         uninterrupted(|| server.recv_from(&mut received)).context("waiting for a datagram")?;
@@ -127,8 +128,8 @@ fn eventually_exchange(probes: &[Probe], subnet: &str, text: &str) {
 /// The node's public keys as other nodes receive them, starting with the current one.
 fn keys(lab: &Lab, node: &Node) -> Result<Vec<String>> {
     let shown = lab.node(0).ctl_json(&["node", "inspect", node.name()])?;
-    let keys = shown[0]["Description"]["WireGuardKeys"].as_array();
-    let keys = keys.with_context(|| shown.to_string())?;
+    let keys =
+        shown[0]["Description"]["WireGuardKeys"].as_array().with_context(|| shown.to_string())?;
     Ok(keys.iter().filter_map(|key| Some(key.as_str()?.to_owned())).collect())
 }
 
@@ -175,7 +176,8 @@ fn encrypted_networks_never_send_plaintext() {
     let capture = lab.outside(Capture::start).unwrap();
     // The tasks of a node must not be replaced while its daemon is stopped.
     form(&mut lab, &["--disconnect-grace", "300s"]).unwrap();
-    let (secret, known) = (marker("secret"), marker("known"));
+    let secret = marker("secret");
+    let known = marker("known");
     let sealed = spread(&lab, "sealed", SEALED, &["--opt", "encrypted"]).unwrap();
     // Start immediately: packets that cannot be encrypted yet must wait or be dropped.
     eventually_exchange(&sealed, SEALED, &secret);
@@ -246,7 +248,8 @@ fn encrypted_networks_never_send_plaintext() {
 }
 
 fn shows_nothing_sealed(lab: &Lab, capture: &Capture, (secret, known): (&str, &str)) {
-    let (sealed, open) = (vni(lab, "sealed").unwrap(), vni(lab, "open").unwrap());
+    let sealed = vni(lab, "sealed").unwrap();
+    let open = vni(lab, "open").unwrap();
     let nodes: Vec<IpAddr> = lab.nodes().iter().map(Node::address).collect();
     let all = |senders: Vec<Ipv4Addr>| senders.into_iter().map(IpAddr::V4).collect::<Vec<_>>();
     assert!(capture.holding(known) > 0, "the capture contains packets");

@@ -38,13 +38,14 @@ fn manager_advertises_a_load_balancer() {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    let (manager, worker) = (lab.node(0), lab.node(1));
+    let manager = lab.node(0);
+    let worker = lab.node(1);
     let balancer = SocketAddr::new(lab.outside_addresses()[0], 2377);
     forward(&lab, balancer, SocketAddr::new(manager.address(), 2377));
     let init = format!("init --advertise-addr {}", balancer.ip());
     manager.refuses(&init, "add --data-path-addr");
     let printed = manager.run(&format!("{init} --data-path-addr {}", manager.address()));
-    let join = printed.lines().find_map(|it| it.trim().strip_prefix("swarmctl ")).unwrap();
+    let join = printed.lines().find_map(|line| line.trim().strip_prefix("swarmctl ")).unwrap();
     assert!(join.ends_with(&balancer.to_string()), "{join}");
     worker.run(join);
     for node in [manager, worker] {

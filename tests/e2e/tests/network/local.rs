@@ -30,8 +30,11 @@ fn machine() -> Option<Lab> {
 
 /// Starts a container with a shell command.
 fn run(node: &Node, options: &str, command: &str) {
-    let words = ["run", "-d"].into_iter().chain(options.split_whitespace());
-    let words: Vec<&str> = words.chain(["busybox:1", BUSYBOX, "sh", "-c", command]).collect();
+    let words: Vec<&str> = ["run", "-d"]
+        .into_iter()
+        .chain(options.split_whitespace())
+        .chain(["busybox:1", BUSYBOX, "sh", "-c", command])
+        .collect();
     node.ctl(&words).unwrap();
 }
 
@@ -42,7 +45,7 @@ fn probe(lab: &Lab, name: &str) -> Probe {
     let files = std::fs::read_dir(dir).unwrap().flatten();
     // A file that is replaced meanwhile is no problem.
     let has_name =
-        |path: &PathBuf| std::fs::read_to_string(path).is_ok_and(|it| it.contains(&text));
+        |path: &PathBuf| std::fs::read_to_string(path).is_ok_and(|content| content.contains(&text));
     let file = files.map(|file| file.path()).find(has_name).unwrap();
     let id = file.file_stem().unwrap().to_string_lossy();
     Probe::of_task(lab, 0, &id, name).unwrap()
@@ -67,8 +70,8 @@ fn connect(node: &Node, port: u16) -> TcpStream {
     let stream = wait_for("a connection to the published port", || {
         let connected = node.inside(|| Ok(TcpStream::connect_timeout(&at, PAUSE_MAX)));
         Ok(connected?.map_err(|error| error.to_string()))
-    });
-    let stream = stream.unwrap();
+    })
+    .unwrap();
     stream.set_read_timeout(Some(PAUSE_MAX)).unwrap();
     stream
 }
@@ -128,9 +131,10 @@ fn keeps_port(lab: &Lab) {
     let findings = wait_for("the finding", || {
         let output = node.ctl_command(&["doctor"]).output()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok(match text.contains("reach container shop on this node, and not service mesh") {
-            true => Ok(()),
-            false => Err(text),
+        Ok(if text.contains("reach container shop on this node, and not service mesh") {
+            Ok(())
+        } else {
+            Err(text)
         })
     });
     findings.unwrap();
@@ -155,7 +159,7 @@ fn local_networks_survive_restart_init_and_leave() {
     start(node);
     let mut stream = connect(node, 7070);
     echoes(&mut stream);
-    let [client, stranger, plain] = ["client", "stranger", "plain"].map(|it| probe(&lab, it));
+    let [client, stranger, plain] = ["client", "stranger", "plain"].map(|name| probe(&lab, name));
     for host in ["web", "www", "web.front"] {
         finds(&client, host);
     }

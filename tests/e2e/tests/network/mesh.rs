@@ -56,8 +56,8 @@ fn settled<T>(what: &str, call: impl Fn() -> Result<T>) -> T {
 fn settled_at(lab: &Lab, at: SocketAddr, tasks: usize) {
     let what = format!("{tasks} tasks to respond at {at}");
     settled(&what, || {
-        let responses = lab.outside(|| (0..tasks * 4).map(|_| calls::whoami(at)).collect());
-        let responses: Vec<Caller> = responses?;
+        let responses: Vec<Caller> =
+            lab.outside(|| (0..tasks * 4).map(|_| calls::whoami(at)).collect())?;
         let hosts: BTreeSet<_> = responses.iter().map(|whoami| &whoami.host).collect();
         ensure!(hosts.len() == tasks, "{hosts:?}");
         Ok(())
@@ -75,9 +75,10 @@ fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
     for node in lab.nodes() {
         for (address, client) in both(node).into_iter().zip(clients) {
             let at = SocketAddr::new(address, port);
-            let responses =
-                lab.outside(|| (0..CALLS).map(|_| call(at)).collect::<Result<Vec<_>>>());
-            let responses = responses.with_context(|| format!("calling {at}")).unwrap();
+            let responses = lab
+                .outside(|| (0..CALLS).map(|_| call(at)).collect::<Result<Vec<_>>>())
+                .with_context(|| format!("calling {at}"))
+                .unwrap();
             let mut here: BTreeMap<String, usize> = BTreeMap::new();
             for whoami in responses {
                 assert_eq!(whoami.client, client, "{} called at {at}", whoami.host);
@@ -139,8 +140,9 @@ fn from_nodes_themselves(lab: &Lab) {
         let at = SocketAddr::new([127, 0, 0, 1].into(), 8080);
         let mut hosts = BTreeSet::new();
         for _ in 0..2 * REPLICAS {
-            let whoami = node.inside(|| calls::whoami(at));
-            let whoami = whoami.with_context(|| format!("{} calling {at}", node.name()));
+            let whoami = node
+                .inside(|| calls::whoami(at))
+                .with_context(|| format!("{} calling {at}", node.name()));
             hosts.insert(whoami.unwrap().host);
         }
         assert_eq!(hosts.len(), REPLICAS, "{} at {at}", node.name());
@@ -150,8 +152,9 @@ fn from_nodes_themselves(lab: &Lab) {
         for other in lab.nodes() {
             for (address, own) in both(other).into_iter().zip(both(node)) {
                 let at = SocketAddr::new(address, 8080);
-                let whoami = node.inside(|| calls::whoami(at));
-                let whoami = whoami.with_context(|| format!("{} calling {at}", node.name()));
+                let whoami = node
+                    .inside(|| calls::whoami(at))
+                    .with_context(|| format!("{} calling {at}", node.name()));
                 assert_eq!(whoami.unwrap().client, own, "{} at {at}", node.name());
             }
         }
@@ -288,8 +291,7 @@ fn ports_of_one_node(lab: &mut Lab) {
         settled_at(lab, at(lab, node, 8120), 1);
         for (at, client) in [(at(lab, node, 8120), client), (at_v6(lab, node, 8120), client_v6)] {
             for call in [calls::whoami as Call, calls::whoami_by_udp] {
-                let whoami = lab.outside(|| call(at));
-                let whoami = whoami.with_context(|| at.to_string()).unwrap();
+                let whoami = lab.outside(|| call(at)).with_context(|| at.to_string()).unwrap();
                 assert_eq!(whoami.client, client, "at {at}");
                 assert!(whoami.host.starts_with(&format!("{name}/")), "{whoami:?}");
             }
@@ -337,7 +339,7 @@ fn ports_of_one_node(lab: &mut Lab) {
         whoami.with_context(|| at.to_string()).unwrap();
     }
     let now = node.pids_of("web").unwrap();
-    let other = *now.iter().find(|it| **it != pid).unwrap();
+    let other = *now.iter().find(|other| **other != pid).unwrap();
     let direct = SocketAddr::new(outer_address(node, other), 8080);
     let reached = node.inside_of(pid, || {
         let limit = Duration::from_millis(500);

@@ -33,8 +33,8 @@ fn at(address: IpAddr) -> SocketAddr {
 
 /// Sorted addresses of tasks in a subnet.
 fn addresses(tasks: &[Probe], subnet: &str) -> Vec<IpAddr> {
-    let addresses = tasks.iter().map(|task| task.address_in(subnet).unwrap());
-    let mut addresses: Vec<IpAddr> = addresses.collect();
+    let mut addresses: Vec<IpAddr> =
+        tasks.iter().map(|task| task.address_in(subnet).unwrap()).collect();
     addresses.sort();
     addresses
 }
@@ -91,8 +91,10 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     lab.node(0).run(&format!("{create} --name rr {rr} web:1"));
     let named = "--hostname other-{{.Task.Slot}} --network back";
     lab.node(0).run(&format!("{create} --name other --replicas 3 {named} web:1"));
-    let (a, b) = (tasks(&lab, "a", 3), tasks(&lab, "b", 2));
-    let (rr, other) = (tasks(&lab, "rr", 3), tasks(&lab, "other", 3));
+    let a = tasks(&lab, "a", 3);
+    let b = tasks(&lab, "b", 2);
+    let rr = tasks(&lab, "rr", 3);
+    let other = tasks(&lab, "other", 3);
     let nodes: BTreeSet<usize> = a.iter().map(|task| task.node).collect();
     assert_eq!(nodes.len(), 3, "one task on each node");
     let vip = |service: &str, subnet: &str| {
@@ -191,7 +193,8 @@ fn services_use_ipv4_and_ipv6() {
     let create = "service create -d --replicas 2 --replicas-max-per-node 1 --network both";
     lab.node(0).run(&format!("{create} --name a web:1"));
     lab.node(0).run(&format!("{create} --name b web:1"));
-    let (a, b) = (tasks(&lab, "a", 2), tasks(&lab, "b", 2));
+    let a = tasks(&lab, "a", 2);
+    let b = tasks(&lab, "b", 2);
     for task in &a {
         let vips = task.addresses_of("b").unwrap();
         assert!(vips.len() == 2 && vips[0].is_ipv4() && vips[1].is_ipv6(), "{vips:?}");
@@ -300,8 +303,7 @@ fn namespaces(node: &Node) -> Result<Vec<String>> {
     let processes = namespace_of_processes(init)?;
     let mut found = Vec::new();
     for pid in processes {
-        let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
-        let files = files.flatten().flatten();
+        let files = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         let held = files.filter_map(|file| std::fs::read_link(file.path()).ok());
         let is_namespace = |path: &std::path::PathBuf| path.to_string_lossy().starts_with("net:[");
         let all = held.chain(namespace(&pid)).filter(is_namespace);

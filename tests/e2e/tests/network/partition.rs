@@ -113,8 +113,7 @@ fn all_partitions_are_tested() {
 
 /// Selects the connections to cut: a split into groups, or random directions between nodes.
 fn pattern(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Pairs) {
-    let all = (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b)));
-    let all = all.filter(|(a, b)| a != b);
+    let all = (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))).filter(|(a, b)| a != b);
     if random.below(4) > 0 {
         let groups = splits[random.below(splits.len())];
         let pairs = all.filter(|(a, b)| groups[*a] != groups[*b]).collect();
@@ -153,17 +152,19 @@ fn cut_and_churn(lab: &Lab, random: &mut Random, pairs: &Pairs) -> usize {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // Managers without quorum block their clients.
-        let churning = (0..MANAGERS).map(|manager| {
-            let (mut random, is_over) = (Random::new(seed ^ manager as u64), &is_over);
-            scope.spawn(move || {
-                let mut taken = 0;
-                while !is_over.load(Ordering::Relaxed) {
-                    taken += usize::from(change_something(lab, manager, &mut random));
-                }
-                taken
+        let churning: Vec<_> = (0..MANAGERS)
+            .map(|manager| {
+                let mut random = Random::new(seed ^ manager as u64);
+                let is_over = &is_over;
+                scope.spawn(move || {
+                    let mut taken = 0;
+                    while !is_over.load(Ordering::Relaxed) {
+                        taken += usize::from(change_something(lab, manager, &mut random));
+                    }
+                    taken
+                })
             })
-        });
-        let churning: Vec<_> = churning.collect();
+            .collect();
         if let Some(victim) = victim {
             victim.stop_daemon(9).unwrap();
         }
@@ -257,7 +258,8 @@ fn services(lab: &Lab) -> Result<Result<BTreeMap<String, Vec<Probe>>, String>> {
 /// Parses `NAME 3/3` or `NAME 3/3 (…)`. Returns `None` while tasks are missing.
 fn running(line: &str) -> Option<(String, usize)> {
     let mut words = line.split(' ');
-    let (name, replicas) = (words.next()?, words.next()?);
+    let name = words.next()?;
+    let replicas = words.next()?;
     let (running, wanted) = replicas.split_once('/')?;
     (running == wanted).then_some((name.to_owned(), wanted.parse().ok()?))
 }
@@ -267,8 +269,7 @@ fn verify(lab: &Lab) -> Result<(Vec<Value>, bool)> {
     let words = ["network", "verify", "--format", "json"];
     let output = lab.node(0).ctl_command(&words).output()?;
     let lines = String::from_utf8_lossy(&output.stdout).into_owned();
-    let nodes = lines.lines().map(serde_json::from_str);
-    let nodes: Vec<Value> = nodes.collect::<Result<_, _>>()?;
+    let nodes: Vec<Value> = lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(nodes.len() == NODES, "{errors}");
     Ok((nodes, output.status.success()))

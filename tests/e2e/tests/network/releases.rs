@@ -58,7 +58,7 @@ fn assert_no_loss(load: Load) {
 fn check_canary(lab: &Lab, clients: &[Probe]) {
     let manager = lab.node(0);
     manager.run("service update --env-add VERSION=2 --update-steps 5% web");
-    for table in ["service ls", "service ls --format table"].map(|it| manager.run(it)) {
+    for table in ["service ls", "service ls --format table"].map(|command| manager.run(command)) {
         assert!(table.contains(" (trial step 1/1: 5%)"), "{table}");
     }
     let json = manager.run("service ls --format json");
@@ -98,7 +98,8 @@ fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
     lab.join(third, "worker").unwrap();
     lab.load_example("1").unwrap();
     wait_share(&lab, 0);
-    let (manager, load) = (lab.node(0), Load::start(&lab, &ports(&lab)));
+    let manager = lab.node(0);
+    let load = Load::start(&lab, &ports(&lab));
     assert_eq!(manager.run("service rebalance --plan").matches("-> n3").count(), 4);
     manager.run("service rebalance");
     assert_eq!(tasks(&lab, "web").difference(&before).count(), 4);

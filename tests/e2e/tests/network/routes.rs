@@ -36,7 +36,8 @@ fn addresses(lab: &Lab) -> Vec<IpAddr> {
 
 fn start_load(lab: &Lab, nodes: usize) -> Load {
     Site::http("service").wait(lab, 0..nodes).unwrap();
-    let ports: Vec<_> = addresses(lab)[..nodes].iter().map(|it| SocketAddr::new(*it, 80)).collect();
+    let ports: Vec<_> =
+        addresses(lab)[..nodes].iter().map(|address| SocketAddr::new(*address, 80)).collect();
     Load::start(lab, &ports)
 }
 
@@ -92,7 +93,7 @@ fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
     wait_responses(&load);
 
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
-    assert!(tasks.iter().any(|it| it.node == 2));
+    assert!(tasks.iter().any(|task| task.node == 2));
     lab.node(2).plug(false).unwrap();
     wait_output(lab.node(0), "node ls", "Down");
     wait_responses(&load);
@@ -127,7 +128,8 @@ fn proxies_with_equal_source_ports_reach_one_task() {
 #[test]
 fn proxy_runs_only_for_routes_and_keeps_services_apart() {
     let Some(lab) = swarm(1, 1) else { return };
-    let (manager, site) = (lab.node(0), Site::http("service"));
+    let manager = lab.node(0);
+    let site = Site::http("service");
     let taken = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
     assert_eq!(manager.pids_of("swarm-proxy").unwrap(), [0; 0]);
     manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN} web:1"));

@@ -126,8 +126,7 @@ fn applications_run_without_a_swarm() {
 
     // In the foreground, the output has the names of containers, and an interrupt stops them.
     let mut up = command(node, directory, "up").stdout(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(up.stdout.take().unwrap()).lines();
-    let mut lines = lines.map_while(Result::ok);
+    let mut lines = BufReader::new(up.stdout.take().unwrap()).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("shop-web-1") && line.ends_with("| hidden")));
     let interrupt = rustix::process::Pid::from_child(&up);
     rustix::process::kill_process(interrupt, rustix::process::Signal::INT).unwrap();

@@ -38,7 +38,8 @@ fn shop() -> Option<(Lab, Browser)> {
     lab.form_swarm(1, 1).unwrap();
     lab.load_example("1").unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    let (manager, file) = (lab.node(0), lab.dir().join("shop.yaml"));
+    let manager = lab.node(0);
+    let file = lab.dir().join("shop.yaml");
     std::fs::write(&file, STACK.replace("MARKUP", MARKUP)).unwrap();
     manager
         .run(&format!("stack deploy -q --wait --resolve-image never -c {} shop", file.display()));
@@ -155,8 +156,8 @@ mod slow {
     #[test]
     fn each_action_shows_its_plan_and_has_its_effect() {
         let Some((lab, browser)) = shop() else { return };
-        let (manager, dashboard) =
-            (lab.node(0), Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap());
+        let manager = lab.node(0);
+        let dashboard = Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap();
         let act =
             |verb, fields: &[_], text, effect| act(&browser, manager, (verb, fields, text), effect);
         let web = "service inspect shop_web";
@@ -199,7 +200,8 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
     dashboard.open("jobs").unwrap();
     act("run", &[], "job run backup", ("job ls", "completed"));
     dashboard.open("secrets").unwrap();
-    let (name, content) = (("[name=name]", "a"), ("textarea", "hidden\nü"));
+    let name = ("[name=name]", "a");
+    let content = ("textarea", "hidden\nü");
     act(
         "secret-create",
         &[content, name],
@@ -271,7 +273,8 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     dashboard.open("volumes").unwrap();
     inspect(&browser, "empty", "volume create");
 
-    let (base, (origin, token)) = (&dashboard.base, dashboard.url.split_once("/?token=").unwrap());
+    let base = &dashboard.base;
+    let (origin, token) = dashboard.url.split_once("/?token=").unwrap();
     let cookie = format!("-b swarm-dashboard={token}");
     for (request, status) in [
         (format!("{cookie} {base}"), "200"),

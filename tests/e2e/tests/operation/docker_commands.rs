@@ -115,9 +115,10 @@ impl<'a> Line<'a> {
             Ok((status.code(), String::from_utf8_lossy(&text).into_owned()))
         });
         let (code, text) = finished.unwrap();
-        match code == Some(self.code) && text.contains(self.output) {
-            true => Ok(()),
-            false => Err(format!("exit code {code:?}, output {text:?}")),
+        if code == Some(self.code) && text.contains(self.output) {
+            Ok(())
+        } else {
+            Err(format!("exit code {code:?}, output {text:?}"))
         }
     }
 }
@@ -125,8 +126,10 @@ impl<'a> Line<'a> {
 /// Creates images of these names, and the program `docker` in a directory.
 fn prepare(node: &Node, dir: &Path) {
     let shell = |command: &Command| {
-        let words = [command.get_program()].into_iter().chain(command.get_args());
-        let words = words.map(|word| word.to_str().unwrap().to_owned());
+        let words = [command.get_program()]
+            .into_iter()
+            .chain(command.get_args())
+            .map(|word| word.to_str().unwrap().to_owned());
         words.collect::<Vec<_>>().join(" ")
     };
     let script = format!("#!/bin/sh\nexec {} \"$@\"\n", shell(&node.ctl_command(&[])));
@@ -165,12 +168,11 @@ fn docker_commands_have_the_same_effect() {
         }
         let line = Line::parse(text);
         let run = || line.run(node, dir.path(), &registry.host());
-        let result = match line.is_awaited {
-            true => {
-                let awaited = eventually(text, || Ok(run().is_ok()));
-                awaited.map_err(|error| error.to_string())
-            }
-            false => run(),
+        let result = if line.is_awaited {
+            let awaited = eventually(text, || Ok(run().is_ok()));
+            awaited.map_err(|error| error.to_string())
+        } else {
+            run()
         };
         if let Err(problem) = result {
             problems.push(format!("{text}: {problem}"));

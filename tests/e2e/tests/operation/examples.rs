@@ -85,8 +85,8 @@ impl<'l> Examples<'l> {
         wait_for(text, || {
             let mut command = Command::new("curl");
             command.args(["-gs", "--max-time", "5"]).args(curl).arg(&url);
-            let page = self.lab.outside(|| run(&mut command));
-            let page = page.unwrap_or_else(|error| format!("{error:#}"));
+            let page =
+                self.lab.outside(|| run(&mut command)).unwrap_or_else(|error| format!("{error:#}"));
             Ok(if page.contains(text) { Ok(()) } else { Err(page) })
         })
         .unwrap();

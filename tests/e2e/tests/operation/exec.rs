@@ -186,7 +186,8 @@ pub(super) fn remote(
     name: &str,
     role: &str,
 ) -> impl Fn(&[&str]) -> Command + use<> {
-    let (swarmctl, home) = (lab.programs().swarmctl.clone(), lab.dir().join(name));
+    let swarmctl = lab.programs().swarmctl.clone();
+    let home = lab.dir().join(name);
     let file = home.with_extension("context");
     let file = file.to_str().unwrap();
     let addr = format!("{}:2377", node.address());
@@ -216,7 +217,8 @@ fn command_reaches_every_node_through_every_manager() {
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let create = "service create --name web --constraint node.role==worker busybox:1";
     lab.node(0).run(create);
-    let (follower, worker) = (lab.node(1), lab.node(3));
+    let follower = lab.node(1);
+    let worker = lab.node(3);
     let fails = ["web", BUSYBOX, "sh", "-c", "echo out; exit 7"];
     let expected = (7, "out\n".to_owned(), String::new());
     assert_eq!(exec(follower, &fails, ""), expected);
@@ -323,8 +325,7 @@ fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     let (code, _, errors) = result(operator(&["exec", "local", BUSYBOX, "true"]), "");
     assert!(code == 1 && errors.contains("No such container"), "{errors}");
     // The container ends.
-    let mut idle = operator(&["exec", "web.1", BUSYBOX, "sleep", "996"]);
-    let mut idle = idle.spawn().unwrap();
+    let mut idle = operator(&["exec", "web.1", BUSYBOX, "sleep", "996"]).spawn().unwrap();
     wait_process(follower, "sleep 996");
     follower.ctl(&["service", "rm", "web"]).unwrap();
     assert_eq!(idle.wait().unwrap().code(), Some(137));

@@ -58,8 +58,8 @@ fn files_are_copied_from_and_to_containers() {
     assert_eq!(std::fs::read(local("back/new/sub/file")).unwrap(), b"below");
     assert_eq!(Path::new(&local("back/sub/a:b")).metadata().unwrap().uid(), 0);
     let archive = node.ctl_command(&["cp", "web.2:/copy/sub", "-"]).output().unwrap().stdout;
-    let extract = node.ctl_command(&["cp", "-", "web.1:/tmp"]).stdin(Stdio::piped()).spawn();
-    let mut extract = extract.unwrap();
+    let mut extract =
+        node.ctl_command(&["cp", "-", "web.1:/tmp"]).stdin(Stdio::piped()).spawn().unwrap();
     extract.stdin.take().unwrap().write_all(&archive).unwrap();
     assert!(extract.wait().unwrap().success());
     assert_eq!(sh(node, "busybox ls /tmp/sub"), "a:b\nfile\n");
@@ -101,8 +101,8 @@ fn links_stay_in_the_destination(node: &Node, dir: &Path) {
 }
 
 fn killed_client_leaves_the_previous_file(node: &Node) {
-    let mut killed = node.ctl_command(&["cp", "-", "web.1:/srv"]);
-    let mut killed = killed.stdin(Stdio::piped()).spawn().unwrap();
+    let mut killed =
+        node.ctl_command(&["cp", "-", "web.1:/srv"]).stdin(Stdio::piped()).spawn().unwrap();
     let mut input = killed.stdin.take().unwrap();
     let mut header = tar::Header::new_gnu();
     header.set_path("renamed").unwrap();

@@ -55,7 +55,8 @@ fn write_for(node: &Node, time: Duration) {
     let start = Instant::now();
     let mut number = 0;
     while start.elapsed() < time {
-        let (label, started_at) = (format!("try={number}"), Instant::now());
+        let label = format!("try={number}");
+        let started_at = Instant::now();
         node.ctl(&["node", "update", "--label-add", &label, "n1"]).unwrap();
         assert!(started_at.elapsed() < WRITE_MAX, "a write took {:?}", started_at.elapsed());
         assert_eq!(status().unwrap().trim(), "Ready");
@@ -79,7 +80,8 @@ fn full_disk_is_recovered_by_removing_the_service() {
     // The script also takes blocks that become free later.
     run(node, "filler", "while :; do busybox cat /dev/zero >> /fill; done 2>/dev/null");
     wait_for("a full disk", || {
-        let (free, tasks) = (free_bytes(node), tasks(node, "filler"));
+        let free = free_bytes(node);
+        let tasks = tasks(node, "filler");
         Ok((free < FULL_BYTES).then_some(()).ok_or(format!("{free} bytes left; {tasks}")))
     })
     .unwrap();
@@ -183,8 +185,8 @@ fn health_check_cannot_leave_its_container() {
         let tasks = tasks(node, "escape");
         let is_over = tasks.starts_with("Failed") || tasks.starts_with("Running");
         Ok(if is_over { Ok(tasks) } else { Err(tasks) })
-    });
-    let ended = ended.unwrap();
+    })
+    .unwrap();
     assert!(ended.starts_with("Failed"), "{ended}");
     let refused = "unhealthy container: exit code 125: change working directory /work";
     assert!(ended.contains(refused), "{ended}");

@@ -53,7 +53,8 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     let job = ["run", "--name", "job", "busybox:1", BUSYBOX, "sh", "-c", script];
     let first = node.ctl_command(&job).output().unwrap();
     assert_eq!((first.status.code(), &first.stdout[..]), (Some(3), &b"1\n"[..]));
-    let (running, ended) = (state(node, "db"), state(node, "job"));
+    let running = state(node, "db");
+    let ended = state(node, "job");
     assert_eq!(running["Status"], "running");
     assert_eq!((&ended["Status"], &ended["ExitCode"]), (&"exited".into(), &3.into()));
     let is_same = |node: &Node, what: &str| {
@@ -97,8 +98,9 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
 
 #[test]
 fn developer_works_for_a_day_without_a_swarm() {
-    let lab = has_terminals().then(|| lab(HostOptions::default()));
-    let Some(mut lab) = lab.flatten() else { return };
+    let Some(mut lab) = has_terminals().then(|| lab(HostOptions::default())).flatten() else {
+        return;
+    };
     let work = |node: &Node, script: &str| {
         let programs = node.ctl_command(&[]);
         let programs = Path::new(programs.get_program()).parent().unwrap();
@@ -135,9 +137,12 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
         for command in ["start db", "stop -t 0 db", "restart -t 0 db", "kill db"] {
             scope.spawn(move || {
                 for _ in 0..10 {
-                    let mut client = node.ctl_command(&command.split(' ').collect::<Vec<_>>());
-                    let client = client.stdout(Stdio::null()).stderr(Stdio::null());
-                    let mut client = client.spawn().unwrap();
+                    let mut client = node
+                        .ctl_command(&command.split(' ').collect::<Vec<_>>())
+                        .stdout(Stdio::null())
+                        .stderr(Stdio::null())
+                        .spawn()
+                        .unwrap();
                     eventually(command, || Ok(client.try_wait()?.is_some())).unwrap();
                 }
             });
@@ -172,7 +177,8 @@ fn live(node: &Node) -> bool {
 fn check_exists_once(node: &Node) {
     let list = ["ps", "--all", "--format", "{{.State}} {{.Ports}}"];
     let exists = wait_for("a known state", || {
-        let (states, running) = (node.ctl(&list)?, node.container_pids()?.len());
+        let states = node.ctl(&list)?;
+        let running = node.container_pids()?.len();
         Ok(match (states.trim(), running) {
             ("", 0) => Ok(false),
             ("created" | "exited", 0) => Ok(true),

@@ -43,12 +43,13 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
         }
     });
     run(manager, FIRST_SESSIONS);
-    let programs = [(manager, "swarmd"), (node, "swarmd"), (node, "swarm-shim")];
-    let programs = programs.map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
+    let programs = [(manager, "swarmd"), (node, "swarmd"), (node, "swarm-shim")]
+        .map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
     let memory = || programs.map(|(node, pid)| node.memory_kib(pid).unwrap());
     let settled = |before: Option<&Traces>| {
         let compare = || {
-            let (one, two) = (traces(node, &programs), traces(node, &programs));
+            let one = traces(node, &programs);
+            let two = traces(node, &programs);
             // Less than before is fine: something else may have ended in the meantime.
             let is_clean = before.is_none_or(|before| {
                 let number_before = |name| before.get(name).copied().unwrap_or_default();
@@ -62,7 +63,8 @@ fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
         };
         wait_for("the end of all sessions", || Ok(compare())).unwrap()
     };
-    let (before, memory_before) = (settled(None), memory());
+    let before = settled(None);
+    let memory_before = memory();
     run(manager, sessions);
     settled(Some(&before));
     for (after, before) in memory().into_iter().zip(memory_before) {
@@ -127,7 +129,8 @@ fn start(node: &Node, args: &[&str]) -> Child {
 
 /// Kills a client after it has printed this byte.
 fn kill_after(mut client: Child, last: u8) {
-    let (mut byte, output) = ([0], client.stdout.as_mut().unwrap());
+    let mut byte = [0];
+    let output = client.stdout.as_mut().unwrap();
     while byte[0] != last {
         output.read_exact(&mut byte).unwrap();
     }

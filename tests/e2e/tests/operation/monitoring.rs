@@ -70,8 +70,8 @@ fn samples(metrics: &str) -> BTreeSet<String> {
     let family = |name: &str| {
         let histogram = name
             .rsplit_once('_')
-            .map(|it| it.0)
-            .filter(|it| metrics.contains(&format!("# TYPE {it} histogram")));
+            .map(|parts| parts.0)
+            .filter(|family| metrics.contains(&format!("# TYPE {family} histogram")));
         histogram.unwrap_or(name).to_owned()
     };
     names.map(family).collect()
@@ -180,7 +180,7 @@ mod slow {
         for query in dashboard() {
             wait_for(&query, || {
                 let data = api(&lab, "query", &query)?;
-                let has_data = data["result"].as_array().is_some_and(|it| !it.is_empty());
+                let has_data = data["result"].as_array().is_some_and(|rows| !rows.is_empty());
                 Ok(if has_data { Ok(()) } else { Err(data.to_string()) })
             })
             .unwrap();
@@ -254,7 +254,7 @@ fn unpack() -> Option<PathBuf> {
 fn start_prometheus(lab: &Lab, programs: &Path) -> Prometheus {
     let rules = root().join("deploy/prometheus");
     let targets: Vec<String> =
-        lab.nodes().iter().map(|it| format!("{}:{PORT}", it.address())).collect();
+        lab.nodes().iter().map(|node| format!("{}:{PORT}", node.address())).collect();
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: ['{}']\n\
          scrape_configs: [{{job_name: swarm, static_configs: [{{targets: {targets:?}}}]}}]\n",

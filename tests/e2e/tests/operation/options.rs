@@ -113,8 +113,8 @@ fn default_log_driver_without_logs_is_reported_once() {
     let error = wait_for("an error", || {
         let logs = lab.node(0).ctl(&["service", "logs", "silent"]);
         Ok(logs.map_or_else(|error| Ok(error.to_string()), Err))
-    });
-    let error = error.unwrap();
+    })
+    .unwrap();
     let expected = "the default log driver of the nodes of silent does not support reading";
     assert_eq!(error.matches("does not support reading").count(), 1, "{error}");
     assert!(error.contains(expected), "{error}");
@@ -178,7 +178,8 @@ fn daemon_reads_dockers_settings() {
     let labels = node.run("node inspect --format {{.Description.Engine.Labels.disk}} self");
     assert_eq!(labels.trim(), "ssd");
     let log = node.log_tail(1000);
-    let ignored: Vec<&str> = log.lines().filter(|it| it.contains("ignored a setting")).collect();
+    let ignored: Vec<&str> =
+        log.lines().filter(|line| line.contains("ignored a setting")).collect();
     assert!(
         matches!(ignored[..], [one, two, _, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
         "{log}"

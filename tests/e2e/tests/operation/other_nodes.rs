@@ -60,14 +60,16 @@ fn check_files_of_a_task(lab: &Lab) {
 /// Operators ship images and manage nodes, but reach no files of local containers. Readers do neither.
 fn check_remote_clients(lab: &Lab) {
     let manager = lab.node(1);
-    let (archive, context) = (lab.dir().join("shipped.tar"), lab.dir().join("context"));
+    let archive = lab.dir().join("shipped.tar");
+    let context = lab.dir().join("context");
     let recipe = ImageRecipe { name: "shipped:1", ..ImageRecipe::busybox() };
     write_archive(&recipe, &archive).unwrap();
     std::fs::create_dir(&context).unwrap();
     std::fs::write(context.join("Dockerfile"), "FROM shipped:1\nCOPY Dockerfile /\n").unwrap();
-    let (archive, context) = (archive.to_str().unwrap(), context.to_str().unwrap());
-    let (operator, reader) =
-        (remote(lab, manager, "ci", "operator"), remote(lab, manager, "viewer", "reader"));
+    let archive = archive.to_str().unwrap();
+    let context = context.to_str().unwrap();
+    let operator = remote(lab, manager, "ci", "operator");
+    let reader = remote(lab, manager, "viewer", "reader");
     for args in [
         &["image", "load", archive][..],
         &["image", "load", "--node", "n4", archive],

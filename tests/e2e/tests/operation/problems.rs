@@ -54,7 +54,8 @@ fn follow(lab: &Lab, page: &str) -> String {
     let mut transcript = String::new();
     for Step { machine, command } in steps(page) {
         let output = shell(lab, lab.node(machine), &command);
-        let [out, err] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+        let [out, err] =
+            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         transcript += &format!("machine-{}# {command}\n{out}{err}", machine + 1);
         // It fails if it finds problems, also those of the machine on which the test runs.
         let may_fail = command.starts_with("swarmctl doctor");

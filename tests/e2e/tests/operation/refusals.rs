@@ -35,7 +35,8 @@ fn membership() {
     one_manager(&mut lab);
     let second = lab.add_node().unwrap();
     lab.node(second).start_daemon().unwrap();
-    let (manager, other) = (lab.node(0), lab.node(second));
+    let manager = lab.node(0);
+    let other = lab.node(second);
     let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
     let token = token.trim();
     let remote = format!("{}:2377", manager.address());

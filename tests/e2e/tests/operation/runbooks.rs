@@ -302,7 +302,8 @@ fn release_strategies_and_scaling_work_as_written() {
     for version in ["1", "2"] {
         lab.load_example(version).unwrap();
     }
-    let (node, mut runner) = (lab.node(0), Runner::new(&lab));
+    let node = lab.node(0);
+    let mut runner = Runner::new(&lab);
     node.run(
         "service create --name web --replicas 2 --update-monitor 0s --rollback-monitor 0s web:1",
     );

@@ -25,8 +25,11 @@ impl Terminal {
     /// Runs `swarmctl` with arguments that contain no spaces.
     pub(super) fn open(node: &Node, args: &[&str]) -> Self {
         let ctl = node.ctl_command(args);
-        let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
-        let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
+        let words: Vec<_> = [ctl.get_program()]
+            .into_iter()
+            .chain(ctl.get_args())
+            .map(|word| word.to_string_lossy())
+            .collect();
         let command = format!("stty rows 33 cols 44; tty; exec {}", words.join(" "));
         // The end of `script` ends each read that waits for output.
         let script = Command::new("timeout")
@@ -43,7 +46,8 @@ impl Terminal {
     /// Reads the output up to a text, and returns it.
     pub(super) fn until(&mut self, text: &str) -> String {
         let output = self.script.stdout.as_mut().unwrap();
-        let (mut read, mut byte) = (String::new(), [0]);
+        let mut read = String::new();
+        let mut byte = [0];
         while !read.ends_with(text) {
             assert_eq!(output.read(&mut byte).unwrap(), 1, "{text:?} in {read:?}");
             read.push(char::from(byte[0]));

@@ -96,19 +96,20 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
         EXPECTED.iter().all(|(_, name, _)| has(*name))
     };
     loop {
-        let spans = collected.recv_timeout(TIMEOUT);
-        let spans = spans.unwrap_or_else(|_| panic!("no trace is complete: {traces:#?}"));
+        let spans = collected
+            .recv_timeout(TIMEOUT)
+            .unwrap_or_else(|_| panic!("no trace is complete: {traces:#?}"));
         let text = format!("{spans:?}");
         for secret in SECRETS {
             assert!(!text.contains(secret), "{text}");
         }
         let resource = spans.resource.unwrap();
-        let host = { resource.attributes.iter() }.find(|it| it.key == "host.name");
-        let host = match host.and_then(|it| it.value.clone()?.value) {
+        let host = { resource.attributes.iter() }.find(|attribute| attribute.key == "host.name");
+        let host = match host.and_then(|host| host.value.clone()?.value) {
             Some(Value::StringValue(host)) => host,
             other => panic!("the host is {other:?}"),
         };
-        for span in spans.scope_spans.into_iter().flat_map(|it| it.spans) {
+        for span in spans.scope_spans.into_iter().flat_map(|scope| scope.spans) {
             assert!(span.start_time_unix_nano <= span.end_time_unix_nano, "{span:?}");
             let trace = traces.entry(span.trace_id).or_default();
             let received =
@@ -168,7 +169,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
     let trace = receive(&collected);
     for (node, name, parent) in EXPECTED {
         for span in trace.values().filter(|span| span.name == name) {
-            let found = trace.get(&span.parent).map_or("", |it| &it.name);
+            let found = trace.get(&span.parent).map_or("", |parent| &parent.name);
             assert_eq!(found, parent, "parent of {name}: {trace:#?}");
             if let Some(node) = node {
                 assert_eq!(span.host, lab.node(node).name(), "host of {name}");
@@ -180,8 +181,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
 
     // A wrong setting is reported, and does not prevent the command.
     let mut wrong = command("service ls");
-    let output = wrong.env("OTEL_EXPORTER_OTLP_ENDPOINT", "localhost:4317");
-    let output = output.output().unwrap();
+    let output = wrong.env("OTEL_EXPORTER_OTLP_ENDPOINT", "localhost:4317").output().unwrap();
     let warning = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{warning}");
     assert!(

@@ -96,7 +96,8 @@ fn waiting_tasks_stop_no_others() {
     let Some(lab) = lab() else { return };
     load(&lab, "failing", &[PROGRAM, "false"]);
     let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-    let (node, waiting) = (lab.node(0), waiting());
+    let node = lab.node(0);
+    let waiting = waiting();
     for number in 0..waiting.len() {
         add_image(&lab, &registry, number);
     }
@@ -133,7 +134,8 @@ fn applications_start_before_their_database() {
     let Some(lab) = lab() else { return };
     let url = "http://database:8080/";
     load(&lab, "application", &[PROGRAM, "wget", "-q", "-O", "-", url]);
-    let (node, waiting) = (lab.node(0), waiting());
+    let node = lab.node(0);
+    let waiting = waiting();
     node.run("network create -d overlay back");
     for service in &waiting {
         let create = "service create -d --network back";

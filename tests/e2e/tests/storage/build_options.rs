@@ -94,7 +94,8 @@ fn builds_do_not_fill_the_disk() {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
-    let (node, path) = (lab.node(0), lab.dir().join("context"));
+    let node = lab.node(0);
+    let path = lab.dir().join("context");
     std::fs::create_dir(&path).unwrap();
     std::fs::write(path.join("base.tar"), harness::busybox::archive(&[]).unwrap()).unwrap();
     let build = |program: &str| {
@@ -104,7 +105,7 @@ fn builds_do_not_fill_the_disk() {
     };
     let error = build("cat /dev/zero >/large; sleep 1000").unwrap_err();
     assert!(format!("{error:#}").contains("disk is nearly full"), "{error:#}");
-    wait_for("the next build", || Ok(build("true").map_err(|it| it.to_string()))).unwrap();
+    wait_for("the next build", || Ok(build("true").map_err(|error| error.to_string()))).unwrap();
 }
 
 fn archive_is_a_context(user: &User) {

@@ -19,21 +19,23 @@ fn built_image_runs_on_every_node() {
         );
         std::fs::write(context.join("Dockerfile"), text).unwrap();
         let id = lab.dir().join("id");
-        let (name, path) = (format!("web:{version}"), context.to_string_lossy());
+        let name = format!("web:{version}");
+        let path = context.to_string_lossy();
         let build = ["build", "-t", &name, "--iidfile", &id.to_string_lossy(), &path];
         lab.node(1).ctl(&build).unwrap();
         std::fs::read_to_string(id).unwrap()
     };
     let first = build("1");
     assert_eq!(build("1"), first, "a repeated build has the same image");
-    let (only_files, output) = (lab.dir().join("only-files"), lab.dir().join("output"));
+    let only_files = lab.dir().join("only-files");
+    let output = lab.dir().join("output");
     std::fs::write(&only_files, "FROM scratch\nCOPY web /\n").unwrap();
     let arguments = [&only_files, &output, &context].map(|path| path.to_string_lossy());
     let [only_files, to, path] = &arguments;
     let export = ["build", "--file", only_files, "--output", to, path];
     lab.node(1).ctl(&export).unwrap();
-    let names = std::fs::read_dir(&output).unwrap();
-    let names: Vec<_> = names.map(|entry| entry.unwrap().file_name()).collect();
+    let names: Vec<_> =
+        std::fs::read_dir(&output).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names, ["web"], "an image without a command is exported");
     let create = ["service", "create", "--detach", "--network", "host", "--mode", "global"];
     lab.node(0).ctl(&[&create[..], &["--name", "web", "web:1"]].concat()).unwrap();

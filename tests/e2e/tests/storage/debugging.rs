@@ -65,11 +65,11 @@ const APPLICATIONS: [Application; 4] = [
 pub(super) fn debug_applications(lab: &Lab) {
     let leader = leader(lab);
     let follower = lab.node((leader + 1) % 3);
-    let tasks = APPLICATIONS.map(|it| task_on_a_worker(lab, it.service));
+    let tasks = APPLICATIONS.map(|application| task_on_a_worker(lab, application.service));
     let forwards: Vec<_> = APPLICATIONS
         .iter()
         .zip(&tasks)
-        .map(|(it, task)| Forward::open(follower, task, it.port))
+        .map(|(application, task)| Forward::open(follower, task, application.port))
         .collect();
     let mut connection = TcpStream::connect(forwards[0].address).unwrap();
     exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
@@ -85,7 +85,7 @@ pub(super) fn debug_applications(lab: &Lab) {
             let what = format!("{text:?} from {args:?}");
             wait_for(&what, || {
                 let output = follower.ctl(args).map_err(|error| format!("{error:#}"));
-                Ok(output.and_then(|it| it.contains(text).then_some(()).ok_or(it)))
+                Ok(output.and_then(|printed| printed.contains(text).then_some(()).ok_or(printed)))
             })
             .unwrap();
         };
@@ -188,9 +188,8 @@ struct Console {
 
 impl Console {
     fn open(node: &Node, args: &[&str]) -> Self {
-        let mut command = node.ctl_command(args);
-        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child =
+            node.ctl_command(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         Self { child, output }
     }

@@ -43,11 +43,13 @@ fn ctl(node: &Node, command: &str) -> String {
 /// The lines of a list in order. Generated names are `*`, and those of tasks end before the slot.
 fn list(node: &Node, command: &str) -> String {
     let text = ctl(node, command);
-    let names = text.lines().map(|name| match name.len() {
-        64 => "*",
-        _ => name.split('.').next().unwrap(),
-    });
-    let mut names: Vec<&str> = names.collect();
+    let mut names: Vec<&str> = text
+        .lines()
+        .map(|name| match name.len() {
+            64 => "*",
+            _ => name.split('.').next().unwrap(),
+        })
+        .collect();
     names.sort_unstable();
     names.join(" ")
 }

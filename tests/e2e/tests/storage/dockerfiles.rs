@@ -26,7 +26,8 @@ fn edits_builds_and_updates_lose_no_request() {
     };
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
-    let (manager, context) = (lab.node(0), lab.dir().join("context"));
+    let manager = lab.node(0);
+    let context = lab.dir().join("context");
     std::fs::create_dir(&context).unwrap();
     std::fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();
     std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
@@ -36,7 +37,7 @@ fn edits_builds_and_updates_lose_no_request() {
         manager.run(&format!("build -t shop:dev {}", context.display()));
     };
     let addresses = lab.nodes().iter().map(Node::address);
-    let at: Vec<_> = addresses.map(|it| SocketAddr::new(it, WEB_PORT)).collect();
+    let at: Vec<_> = addresses.map(|address| SocketAddr::new(address, WEB_PORT)).collect();
     let serves = |version: u32| {
         let served = wait_for(&format!("version {version}"), || {
             let mut answers = Vec::new();
@@ -44,7 +45,7 @@ fn edits_builds_and_updates_lose_no_request() {
             for at in at.iter().chain(&at) {
                 answers.push(lab.outside(|| whoami(*at))?.version);
             }
-            let is_new = answers.iter().all(|it| *it == version.to_string());
+            let is_new = answers.iter().all(|answer| *answer == version.to_string());
             Ok(is_new.then_some(()).ok_or(format!("{answers:?}")))
         });
         served.unwrap();

@@ -8,14 +8,16 @@ use harness::{Lab, Node, eventually, wait_for};
 
 /// Builds `localhost/web:1`, and returns its ID. No registry listens at this name.
 fn build(lab: &Lab, node: usize, version: &str) -> String {
-    let (context, id) = (lab.dir().join("context"), lab.dir().join("id"));
+    let context = lab.dir().join("context");
+    let id = lab.dir().join("id");
     std::fs::create_dir_all(&context).unwrap();
     std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
     let text = format!(
         "FROM scratch\nCOPY web /\nENV PORT={WEB_PORT} VERSION={version}\nENTRYPOINT [\"/web\"]\n"
     );
     std::fs::write(context.join("Dockerfile"), text).unwrap();
-    let (file, path) = (id.display(), context.display());
+    let file = id.display();
+    let path = context.display();
     lab.node(node).run(&format!("build -t localhost/web:1 --iidfile {file} {path}"));
     std::fs::read_to_string(&id).unwrap().trim().to_owned()
 }
@@ -35,8 +37,12 @@ fn has_image(node: &Node, id: &str) -> bool {
 /// Waits until this number of running nodes have an image.
 fn wait_copies(lab: &Lab, id: &str, count: usize) {
     wait_for(&format!("{count} copies of {id}"), || {
-        let holders = lab.nodes().iter().filter(|node| node.is_on() && has_image(node, id));
-        let holders: Vec<&str> = holders.map(Node::name).collect();
+        let holders: Vec<&str> = lab
+            .nodes()
+            .iter()
+            .filter(|node| node.is_on() && has_image(node, id))
+            .map(Node::name)
+            .collect();
         Ok((holders.len() >= count).then_some(()).ok_or_else(|| holders.join(", ")))
     })
     .unwrap();
@@ -47,8 +53,8 @@ fn wait_version(lab: &Lab, version: &str) {
     let expected = format!("version {version}");
     wait_for(&expected, || {
         let running = lab.nodes().iter().filter(|node| node.is_on());
-        let pages = running.filter_map(|node| lab.fetch(node.address(), WEB_PORT, "/").ok());
-        let pages: String = pages.collect();
+        let pages: String =
+            running.filter_map(|node| lab.fetch(node.address(), WEB_PORT, "/").ok()).collect();
         Ok(pages.contains(&expected).then_some(()).ok_or(pages))
     })
     .unwrap();

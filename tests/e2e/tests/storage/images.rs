@@ -134,9 +134,9 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
         lab.node(0).socket().display(),
         registry.host(),
     );
-    let login =
-        lab.outside(|| Ok(std::process::Command::new("sh").args(["-c", &login]).output()?));
-    let login = login.unwrap();
+    let login = lab
+        .outside(|| Ok(std::process::Command::new("sh").args(["-c", &login]).output()?))
+        .unwrap();
     assert!(login.status.success(), "{login:?}");
     create(&lab, "--name web --mode global", &image);
     wait_replicas(&lab, "web", "2/2");
@@ -148,8 +148,7 @@ fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
     let config = format!(r#"{{"auths":{{"{}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#, registry.host());
     std::fs::write(docker.join("config.json"), config).unwrap();
     let words = ["service", "update", "-d", "--with-registry-auth", "--image", &other, "web"];
-    let update = lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &docker).output();
-    let update = update.unwrap();
+    let update = lab.node(0).ctl_command(&words).env("DOCKER_CONFIG", &docker).output().unwrap();
     assert!(update.status.success(), "{update:?}");
     for node in lab.nodes() {
         wait_for("version 2", || {

@@ -31,12 +31,14 @@ fn commands_follow_tasks_and_keep_their_data() {
     let index = lab.add_node().unwrap();
     lab.node(index).start_daemon().unwrap();
     lab.join(index, "worker").unwrap();
-    let (manager, worker) = (lab.node(0), lab.node(index));
+    let manager = lab.node(0);
+    let worker = lab.node(index);
     let name = worker.name();
     let create = "service create -d --name db --stop-signal KILL --env NODE={{.Node.Hostname}} \
                   --constraint node.role==manager busybox:1";
     succeeds(manager, create, "");
-    let (exec, on) = ("exec db.1 /bin/busybox env", |node: &Node| format!("NODE={}", node.name()));
+    let exec = "exec db.1 /bin/busybox env";
+    let on = |node: &Node| format!("NODE={}", node.name());
     until(manager, exec, &on(manager));
 
     // The manager still has the container of the previous task.

@@ -39,8 +39,8 @@ fn add_image(lab: &Lab, registry: &LabRegistry, bytes: usize) -> (String, String
 fn downloading(lab: &Lab, registry: &LabRegistry, layer: &str, previous: Option<usize>) -> usize {
     wait_for("a download from the registry", || {
         let requests = registry.inner().requests().into_iter();
-        let mut downloads =
-            requests.filter(|it| it.endpoint == Endpoint::Blob && it.reference == layer);
+        let mut downloads = requests
+            .filter(|request| request.endpoint == Endpoint::Blob && request.reference == layer);
         let found = downloads.find_map(|request| {
             let is_client = |node: &Node| node.address() == request.client.ip();
             let index = lab.nodes().iter().position(is_client);
@@ -119,7 +119,8 @@ mod slow {
         // Between two attempts, nothing is left.
         eventually("free space", || {
             let images = node.state_dir().join("images");
-            let is_empty = |dir: &str| images.join(dir).read_dir().is_ok_and(|it| it.count() == 0);
+            let is_empty =
+                |dir: &str| images.join(dir).read_dir().is_ok_and(|entries| entries.count() == 0);
             let is_empty = ["tmp", "partial", "layers", "blobs"].into_iter().all(is_empty);
             Ok(is_empty && free_bytes(node) + (8 << 20) > FREE_BYTES)
         })

@@ -75,12 +75,14 @@ fn memory_holds(pid: u32, needle: &[u8]) -> Result<bool> {
     let mut memory = fs::File::open(format!("/proc/{pid}/mem"))?;
     for line in maps.lines() {
         let mut words = line.split_whitespace();
-        let (range, rights) = (words.next().unwrap_or(""), words.next().unwrap_or(""));
+        let range = words.next().unwrap_or("");
+        let rights = words.next().unwrap_or("");
         if !rights.starts_with('r') || line.ends_with("[vvar]") || line.ends_with("[vsyscall]") {
             continue;
         }
         let (from, to) = range.split_once('-').context("a range")?;
-        let (from, to) = (u64::from_str_radix(from, 16)?, u64::from_str_radix(to, 16)?);
+        let from = u64::from_str_radix(from, 16)?;
+        let to = u64::from_str_radix(to, 16)?;
         let mut region = vec![0; usize::try_from(to - from)?];
         memory.seek(SeekFrom::Start(from))?;
         // Mappings can change, and some are not readable.
@@ -129,7 +131,6 @@ fn copies(lab: &Lab, text: &str) -> Vec<String> {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one scenario in sequential steps")]
 fn secrets_are_only_on_nodes_that_use_them() {
     let Some(mut lab) = swarm_e2e::lab() else {
         return;
@@ -138,7 +139,8 @@ fn secrets_are_only_on_nodes_that_use_them() {
     let mut silent = Silent;
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.load_images().unwrap();
-    let (first, second) = (marker("first"), marker("second"));
+    let first = marker("first");
+    let second = marker("second");
     assert!(memory_holds(std::process::id(), first.as_bytes()).unwrap(), "the search works");
 
     ctl_with(demo.lab, &["secret", "create", "db", "-"], &first).unwrap();
@@ -164,8 +166,10 @@ fn secrets_are_only_on_nodes_that_use_them() {
     let pid = named(lab, "web")[0];
     let mounts = fs::read_to_string(format!("/proc/{pid}/mountinfo")).unwrap();
     for target in ["/run/secrets", "/etc/app/pw", "/etc/app/app.conf"] {
-        let mount = mounts.lines().find(|line| line.split(' ').nth(4) == Some(target));
-        let mount = mount.unwrap_or_else(|| panic!("{target} in\n{mounts}"));
+        let mount = mounts
+            .lines()
+            .find(|line| line.split(' ').nth(4) == Some(target))
+            .unwrap_or_else(|| panic!("{target} in\n{mounts}"));
         assert!(mount.contains(" ro,nosuid,nodev,noexec"), "{mount}");
         assert!(mount.contains(" - tmpfs ") || mount.contains(" - ramfs "), "{mount}");
     }

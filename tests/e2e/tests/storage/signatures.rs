@@ -105,7 +105,8 @@ fn nodes_run_only_signed_images() {
     signatures_come_from_other_nodes(&lab, &host);
 
     // Other repositories need no signature, but mounted images do.
-    let (free, unsigned) = (format!("{host}/teams/web:3"), format!("{host}/team/web:4"));
+    let free = format!("{host}/teams/web:3");
+    let unsigned = format!("{host}/team/web:4");
     load(&lab, "3", &free);
     create(&lab, "free", &free);
     wait_tasks(&lab, "free", "Running");

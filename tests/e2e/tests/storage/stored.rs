@@ -98,8 +98,10 @@ impl Stored {
         };
         let objects: Vec<Value> = serde_json::from_str(&text)?;
         for object in objects {
-            let id = ["ID", "Id", "Name"].iter().find_map(|key| object[key].as_str());
-            let id = id.context("each object has an ID or a name")?;
+            let id = ["ID", "Id", "Name"]
+                .iter()
+                .find_map(|key| object[key].as_str())
+                .context("each object has an ID or a name")?;
             let found = self.lab.node(node).ctl_json(&[kind, "inspect", id])?;
             let lost = stored::lost_fields(&object, &found[0], &[&VOLATILE, fields].concat());
             if !lost.is_empty() {
@@ -134,9 +136,10 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
         let runs = |line: &str| {
             line.contains(":1/1") || line.contains(":2/2") || line.starts_with("nightly:")
         };
-        Ok(match is_ready && services.lines().all(runs) {
-            true => Ok(()),
-            false => Err(format!("{nodes}{services}")),
+        Ok(if is_ready && services.lines().all(runs) {
+            Ok(())
+        } else {
+            Err(format!("{nodes}{services}"))
         })
     })
     .unwrap();

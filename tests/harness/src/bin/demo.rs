@@ -37,7 +37,8 @@ impl Reporter for Printer {
 
 fn main() -> Result<()> {
     let mut keep = false;
-    let (mut image, mut screenshot) = (None, None);
+    let mut image = None;
+    let mut screenshot = None;
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
@@ -55,9 +56,9 @@ fn main() -> Result<()> {
     let programs = Programs::in_dir(exe.parent().unwrap_or(Path::new(".")))?;
     let mut lab = Lab::new(LabOptions { keep, ..LabOptions::new(programs) })?;
     let mut printer = Printer { start: Instant::now() };
-    let result = Demo::new(&mut lab, &mut printer, image).run();
-    let result =
-        result.and_then(|()| screenshot.map_or(Ok(()), |it| photograph(&mut lab, it.as_ref())));
+    let result = Demo::new(&mut lab, &mut printer, image).run().and_then(|()| {
+        screenshot.map_or(Ok(()), |screenshot| photograph(&mut lab, screenshot.as_ref()))
+    });
     if keep {
         print_instructions(&lab);
     }

@@ -197,8 +197,12 @@ impl Init {
     }
 
     fn stop(&self, signal: i32) -> Result<String> {
-        let pid = self.daemon.lock().expect("no code panics while it holds the lock").take();
-        let pid = pid.context("no daemon was started")?;
+        let pid = self
+            .daemon
+            .lock()
+            .expect("no code panics while it holds the lock")
+            .take()
+            .context("no daemon was started")?;
         let ended = || {
             self.reaped.lock().expect("no code panics while it holds the lock").get(&pid)
                 == Some(&true)

@@ -41,7 +41,8 @@ impl Finished {
             (writer.join().expect("the writer does not panic"), output)
         });
         let text = |bytes| String::from_utf8(bytes).expect("the output is text");
-        let (status, errors) = (output.status, text(output.stderr));
+        let status = output.status;
+        let errors = text(output.stderr);
         assert!(written.is_ok(), "{command:?}: {written:?}: {errors}");
         let Some(code) = status.code() else {
             panic!("{command:?}: {status}: {errors}");

@@ -13,7 +13,8 @@ use test_machine::run;
 impl Node {
     /// Starts a program as the daemon of this node, and returns its PID in the node.
     pub fn launch(&self, program: &Path, args: &[String]) -> Result<u32> {
-        let (log, program) = (self.dir.join("swarmd.log"), program.display());
+        let log = self.dir.join("swarmd.log");
+        let program = program.display();
         let order = format!("start\t{}\t{program}\t{}", log.display(), args.join("\t"));
         let pid = self.order(&order)?;
         pid.parse().with_context(|| format!("{pid:?} should be the daemon's pid"))

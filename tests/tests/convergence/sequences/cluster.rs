@@ -119,14 +119,15 @@ impl LeaderRequests for Manager {
 pub(super) fn report_volumes(world: &mut World) {
     let state = world.state();
     let ready = state.nodes().filter(|node| node.status.state == NodeState::Ready);
-    let reports = ready.filter_map(|node| {
-        Some(Action::NodeStatus {
-            node: node.id,
-            status: node.status.clone(),
-            description: Some(changed_description(state, node)?),
+    let reports: Vec<Action> = ready
+        .filter_map(|node| {
+            Some(Action::NodeStatus {
+                node: node.id,
+                status: node.status.clone(),
+                description: Some(changed_description(state, node)?),
+            })
         })
-    });
-    let reports: Vec<Action> = reports.collect();
+        .collect();
     if !reports.is_empty() {
         world.commit(reports).expect("reports are never refused");
     }

@@ -149,9 +149,9 @@ impl Rules {
             format!("{command:?}")
         })?;
         self.has_relabeled |= matches!(command, Command::NodeLabel(_));
-        let present = before.stack_by_name(STACK).and_then(|it| it.deployment.as_ref());
-        let returns_to_success = present.is_some_and(|it| it.restores.is_none())
-            && (self.stack_results.values()).any(|it| *it == Outcome::Succeeded);
+        let present = before.stack_by_name(STACK).and_then(|stack| stack.deployment.as_ref());
+        let returns_to_success = present.is_some_and(|deployment| deployment.restores.is_none())
+            && (self.stack_results.values()).any(|outcome| *outcome == Outcome::Succeeded);
         for service in state.services().filter(|service| target_of(service).is_some()) {
             let seen = self.services.entry(service.id).or_default();
             if let Some(old) =
@@ -303,16 +303,18 @@ impl Seen {
         let target = version(&new.spec.task);
         let has_worked = self.worked.contains(&target);
         let is_undone = std::mem::replace(&mut self.has_returned, true);
-        let is_unproven = self.deployments.values().any(|it| *it == (target, false));
+        let is_unproven =
+            self.deployments.values().any(|deployment| *deployment == (target, false));
         let had_no_replicas = is_unproven && !new.spec.mode.is_global();
         let present = version(&old.spec.task);
-        let has_no_choice = self.worked.difference(&self.rejected).all(|it| *it == present);
+        let has_no_choice =
+            self.worked.difference(&self.rejected).all(|version| *version == present);
         self.rejected.extend((!is_good(&old.spec.task)).then_some(present));
         // It only undoes a change of placement that came during the rolling update.
         let keeps_passed = target == present && self.passed.contains(&target);
         let has_worked = has_worked || keeps_passed;
         let has_stopped_early =
-            !self.is_up && !self.results.values().any(|it| *it == Outcome::Succeeded);
+            !self.is_up && !self.results.values().any(|result| *result == Outcome::Succeeded);
         ensure(
             has_worked || is_undone || had_no_replicas || has_no_choice || has_stopped_early,
             "a rollback returns to a version that has worked",

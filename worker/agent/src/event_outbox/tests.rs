@@ -62,7 +62,8 @@ fn audit(events: &NodeEvents, id: &str) {
 
 /// Confirms all events, and returns those of the audit log.
 async fn deliver(events: &NodeEvents) -> Vec<Event> {
-    let (mut outbox, mut all) = (events.open().await, vec![]);
+    let mut outbox = events.open().await;
+    let mut all = vec![];
     outbox.resend();
     while let Some(message) = outbox.next().now_or_never() {
         outbox.acknowledge(message.sequence);

@@ -95,7 +95,7 @@ async fn lines_of_several_tasks_are_in_the_order_of_time() {
     session.complete(&[task(1), task(2), task(3)]).await;
     node.until(|node| {
         let requests = node.machine.requests();
-        requests.iter().filter(|it| it.starts_with("wait")).count() == 3
+        requests.iter().filter(|request| request.starts_with("wait")).count() == 3
     })
     .await;
     let mut all: Vec<u64> = (0..30).map(|line| line / 6 * 100 + line % 3 + 1).collect();

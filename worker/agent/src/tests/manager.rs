@@ -36,8 +36,7 @@ pub(super) struct Network {
 #[boxed::future]
 impl ManagerDialer for Network {
     async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
-        let manager = self.addrs.lock().unwrap().get(addr).cloned();
-        let manager = manager.ok_or("connection refused")?;
+        let manager = self.addrs.lock().unwrap().get(addr).cloned().ok_or("connection refused")?;
         let (client, server) = tokio::io::duplex(256 << 10);
         manager.send(server).await?;
         let mut client = Some(client);
@@ -219,8 +218,10 @@ impl Session {
     /// Returns the next message other than a heartbeat or a confirmation; `None` after the end.
     pub(super) async fn receive(&mut self) -> Option<agent_message::Message> {
         loop {
-            let message = tokio::time::timeout(LONG, self.incoming.message()).await;
-            let message = message.expect("the agent sends a message").ok()??;
+            let message = tokio::time::timeout(LONG, self.incoming.message())
+                .await
+                .expect("the agent sends a message")
+                .ok()??;
             match message.message.unwrap() {
                 agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}) => {}
                 agent_message::Message::Heartbeat(wire::Heartbeat {}) => {

@@ -67,7 +67,8 @@ async fn killed_agent_resumes_containers() {
 #[tokio::test]
 async fn agent_follows_the_managers_of_the_last_recovery() {
     let network = Network::default();
-    let (mut old, mut new) = (Manager::start(&network, "m1"), Manager::start(&network, "m2"));
+    let mut old = Manager::start(&network, "m1");
+    let mut new = Manager::start(&network, "m2");
     new.recovered_at = 5;
     let mut node = Node::new(&network);
     node.start(&["m1"]);
@@ -102,7 +103,8 @@ async fn assignments_from_an_old_state_remove_no_task() {
         task.meta.version.index = index;
         task
     };
-    let (old, new) = (assigned_at(1, 10), assigned_at(2, 30));
+    let old = assigned_at(1, 10);
+    let new = assigned_at(2, 30);
     session.version = 30;
     session.complete(&[old.clone(), new]).await;
     session.until(2, TaskState::Running).await;
@@ -139,7 +141,8 @@ async fn assignments_after_a_recovery_replace_earlier_ones() {
         task.meta.updated_at = Timestamp(index);
         task
     };
-    let (known, lost) = (assigned_at(1, 10), assigned_at(2, 30));
+    let known = assigned_at(1, 10);
+    let lost = assigned_at(2, 30);
     let mut session = manager.session().await;
     session.version = 30;
     session.complete(&[known.clone(), lost]).await;

@@ -34,11 +34,13 @@ impl Containers {
         let found = self.any_container(key).await?;
         let container = self.layers_of(&found).await?;
         let images = self.executor()?.images().clone();
-        let name = (!request.image.is_empty()).then(|| request.image.parse());
-        let name = name.transpose();
-        let name: Option<Reference> = name.map_err(|problem| {
-            ErrorKind::Invalid.error(format!("invalid image name {:?}: {problem}", request.image))
-        })?;
+        let name: Option<Reference> = (!request.image.is_empty())
+            .then(|| request.image.parse())
+            .transpose()
+            .map_err(|problem| {
+                ErrorKind::Invalid
+                    .error(format!("invalid image name {:?}: {problem}", request.image))
+            })?;
         let spec = &found.task.spec.container;
         let local = self.local().ok().filter(|_| found.task.is_local());
         let parent = match local {
@@ -50,7 +52,8 @@ impl Containers {
         add_described(&mut config, self.describe(found.id(), false).await?);
         config.healthcheck = request.healthcheck.or(config.healthcheck);
         config.apply_all(&request.changes)?;
-        let (id, comment) = (found.task.id, request.message.clone());
+        let id = found.task.id;
+        let comment = request.message.clone();
         let tagged = name.clone().map(|name| name.with_default_tag().to_string());
         let changes = CommitChanges {
             parent: parent.id,
@@ -62,18 +65,20 @@ impl Containers {
         };
         let local = local.filter(|_| request.pause && found.is_running()).cloned();
         // A client that disconnects must not leave the container paused.
-        let committed = self.commits.spawn(async move {
-            let paused = match &local {
-                Some(local) => pause(local, found.id(), true).await.then_some(local),
-                None => None,
-            };
-            let committed = commit(&container, images, name, changes).await;
-            if let Some(local) = paused {
-                pause(local, found.id(), false).await;
-            }
-            committed
-        });
-        let committed = committed.await;
+        let committed = self
+            .commits
+            .spawn(async move {
+                let paused = match &local {
+                    Some(local) => pause(local, found.id(), true).await.then_some(local),
+                    None => None,
+                };
+                let committed = commit(&container, images, name, changes).await;
+                if let Some(local) = paused {
+                    pause(local, found.id(), false).await;
+                }
+                committed
+            })
+            .await;
         let image = committed.map_err(|error| ErrorKind::Internal.error(error.to_string()))??;
         let attributes = [
             ("comment", comment),

@@ -52,7 +52,8 @@ impl Containers {
         let local = local.map(|local| local.get(found.id())).transpose()?;
         let container = self.open(&found).await?;
         let is_held = container.is_held();
-        let (id, name) = (found.docker_id(), format!("/{}", found.docker_name()));
+        let id = found.docker_id();
+        let name = format!("/{}", found.docker_name());
         let image = local.as_ref().map(|local| local.image);
         let mut task = found.task;
         if let Some(local) = &local {
@@ -61,13 +62,15 @@ impl Containers {
             task.spec.clone_from(&local.spec.task);
         }
         let described = self.executor()?.inspect(task, container, image, with_size);
-        let document = described.await;
-        let document = document.map_err(|error| ErrorKind::Internal.error(chain(&error)))?;
+        let document = described.await.map_err(|error| ErrorKind::Internal.error(chain(&error)))?;
         let document = ContainerDocument { id, name, ..document };
         let owner = local.as_ref().and_then(|local| self.network_owner(local));
         let networks = self.executor()?.networks();
-        let added = local.iter().flat_map(|local| &local.status.added_networks);
-        let added: Vec<String> = added.map(|key| network_name(key, networks)).collect();
+        let added: Vec<String> = local
+            .iter()
+            .flat_map(|local| &local.status.added_networks)
+            .map(|key| network_name(key, networks))
+            .collect();
         let mut document = match local {
             Some(local) => describe_local(document, &local, networks, &added),
             None => document,
@@ -182,11 +185,9 @@ fn end_health(state: &mut State) {
 }
 
 fn local_state(state: State, container: &LocalContainer) -> State {
-    let (status, found) = (&container.status, container.state());
-    let exit = match container.is_running() {
-        true => local::Exit::default(),
-        false => status.exit.clone(),
-    };
+    let status = &container.status;
+    let found = container.state();
+    let exit = if container.is_running() { local::Exit::default() } else { status.exit.clone() };
     State {
         status: match found {
             local::State::Created => inspect::Status::Created,

@@ -35,7 +35,8 @@ impl Containers {
     /// The containers of this node, the newest first.
     #[boxed::future]
     pub async fn list(&self, options: ListOptions) -> Result<Vec<Container>, Error> {
-        let (local, tasks) = (self.local()?.clone(), self.tasks().await);
+        let local = self.local()?.clone();
+        let tasks = self.tasks().await;
         let executor = self.executor()?.clone();
         let mut containers = blocking(move || {
             let mut images = Images { executor, known: BTreeMap::new() };
@@ -113,7 +114,8 @@ impl Images {
         self.known.entry(id).or_insert_with(|| {
             let details = store.inspect(&id.to_string());
             // Unknown after a forced removal.
-            details.map_or_else(|_| Default::default(), |it| (it.config, it.size_bytes))
+            details
+                .map_or_else(|_| Default::default(), |details| (details.config, details.size_bytes))
         })
     }
 
@@ -141,7 +143,8 @@ fn container(
     with_size: bool,
     images: &mut Images,
 ) -> Container {
-    let (spec, status) = (&container.spec, &container.status);
+    let spec = &container.spec;
+    let status = &container.status;
     let health = images.health(container.id, &spec.task.container, container.image);
     let image = images.name(&spec.task.container.image, container.image);
     let ancestors = images.executor.images().ancestors(container.image);
@@ -170,9 +173,10 @@ fn container(
         state,
         exit_code: status.exit.code,
         health: if container.is_running() { health } else { String::new() },
-        ports: match container.has_ports() {
-            true => ports(&status.ports, &spec.exposed_ports),
-            false => vec![],
+        ports: if container.has_ports() {
+            ports(&status.ports, &spec.exposed_ports)
+        } else {
+            vec![]
         },
         labels: config.labels_with(spec.task.container.labels.clone()),
         networks: mode.into_iter().chain(networks).collect(),
@@ -188,12 +192,13 @@ fn container(
 }
 
 fn of_task(task: &Task, images: &mut Images) -> Container {
-    let (spec, status) = (&task.spec.container, &task.status);
+    let spec = &task.spec.container;
+    let status = &task.status;
     let image = images.executor.images().resolve(&spec.image).ok();
     let config = image.map(|id| images.get(id).0.clone()).unwrap_or_default();
     let container = status.container_status.clone().unwrap_or_default();
-    let (has_started, has_ended) =
-        (status.state >= TaskState::Starting, status.state.is_terminal());
+    let has_started = status.state >= TaskState::Starting;
+    let has_ended = status.state.is_terminal();
     Container {
         id: container_id(task.id),
         name: task.container_name(),
@@ -214,9 +219,10 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
             Some(image) if has_started && !has_ended => images.health(task.id, spec, image),
             _ => String::new(),
         },
-        ports: match has_started && !has_ended {
-            true => ports(&container.ports, &config.exposed_ports),
-            false => vec![],
+        ports: if has_started && !has_ended {
+            ports(&container.ports, &config.exposed_ports)
+        } else {
+            vec![]
         },
         labels: config.labels_with(containers::container_labels(task)),
         networks: networks_of_task(task, &images.executor),
@@ -229,10 +235,14 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
 
 /// The names of the networks of a task that the node knows.
 fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
-    let modes = task.spec.networks.iter().map(|network| &network.target);
-    let modes = modes.filter(|target| target.is_exclusive());
-    let attached = attachments(task).into_iter();
-    let attached = attached.filter_map(|one| executor.networks().name(one.network));
+    let modes = task
+        .spec
+        .networks
+        .iter()
+        .map(|network| &network.target)
+        .filter(|target| target.is_exclusive());
+    let attached =
+        attachments(task).into_iter().filter_map(|one| executor.networks().name(one.network));
     let mut names: Vec<String> = modes.map(ToString::to_string).chain(attached).collect();
     names.sort_unstable();
     names
@@ -252,12 +262,14 @@ fn state(state: State) -> listed::State {
 
 /// The published ports, and the exposed ones with the number 0.
 fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> {
-    let known = published.iter().map(|it| (it.protocol, it.target_port));
-    let mut known: BTreeSet<_> = known.collect();
+    let mut known: BTreeSet<_> =
+        published.iter().map(|port| (port.protocol, port.target_port)).collect();
     let mut ports = published.to_vec();
     // Invalid ones have no effect.
-    let exposed = exposed.iter().flat_map(|text| exposed_ports(text));
-    let exposed = exposed.flat_map(|(protocol, numbers)| numbers.map(move |it| (protocol, it)));
+    let exposed = exposed
+        .iter()
+        .flat_map(|text| exposed_ports(text))
+        .flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)));
     let new = exposed.filter(|port| known.insert(*port));
     for (protocol, target_port) in new.take(EXPOSED_MAX) {
         let port = PublishedPort { protocol, target_port, ..PublishedPort::default() };

@@ -142,7 +142,8 @@ impl Containers {
         let task = match local() {
             Some(task) => task,
             None => {
-                let (records, id) = (self.records.clone(), key.parse().ok()?);
+                let records = self.records.clone();
+                let id = key.parse().ok()?;
                 blocking(move || recorded_task(&records, id)).await?
             }
         };
@@ -195,11 +196,13 @@ fn select<'a>(
     let failed = |problem: String| ErrorKind::Conflict.error(problem);
     // Descriptions of containers have a slash before the name.
     let name = key.strip_prefix('/').unwrap_or(key);
-    let is_exact = |it: &&NodeContainer| it.docker_id() == key || it.docker_name() == name;
+    let is_exact = |container: &&NodeContainer| {
+        container.docker_id() == key || container.docker_name() == name
+    };
     if let Some(found) = containers.iter().find(is_exact) {
         return Ok(Some((found, true)));
     }
-    let tasks: Vec<&Task> = containers.iter().map(|it| &it.task).collect();
+    let tasks: Vec<&Task> = containers.iter().map(|container| &container.task).collect();
     let selected = task_key::select(&tasks, key).map_err(|error| failed(error.to_string()))?;
     if let Some(selected) = selected {
         let task = selected.task;
@@ -208,10 +211,11 @@ fn select<'a>(
             return Ok(None);
         }
         let mut all = containers.iter();
-        let found = all.find(|it| it.task.id == selected.task.id);
+        let found = all.find(|container| container.task.id == selected.task.id);
         return Ok(found.map(|found| (found, selected.is_exact)));
     }
-    let has_prefix = |it: &&NodeContainer| !key.is_empty() && it.docker_id().starts_with(key);
+    let has_prefix =
+        |container: &&NodeContainer| !key.is_empty() && container.docker_id().starts_with(key);
     let found: Vec<_> = containers.iter().filter(has_prefix).collect();
     match found[..] {
         [] => Ok(None),

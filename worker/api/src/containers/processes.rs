@@ -86,10 +86,13 @@ fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
             continue;
         };
         arguments_bytes = arguments_bytes.saturating_sub(process.arguments.len());
-        let values = columns.iter().map(|it| (it.value)(&process, machine));
+        let values = columns.iter().map(|column| (column.value)(&process, machine));
         processes.push(values.collect());
     }
-    ProcessList { titles: columns.iter().map(|it| it.title.to_owned()).collect(), processes }
+    ProcessList {
+        titles: columns.iter().map(|column| column.title.to_owned()).collect(),
+        processes,
+    }
 }
 
 impl Machine {
@@ -100,7 +103,7 @@ impl Machine {
         let boot = boot.lines().find_map(|line| line.strip_prefix("btime "));
         Self {
             now: Timestamp::now(),
-            booted: Timestamp::from_secs(boot.and_then(|it| it.parse().ok()).unwrap_or(0)),
+            booted: Timestamp::from_secs(boot.and_then(|text| text.parse().ok()).unwrap_or(0)),
             ticks_per_sec: rustix::param::clock_ticks_per_second(),
             page_bytes: rustix::param::page_size() as u64,
             memory_bytes: memory.totalram * u64::from(memory.mem_unit),

@@ -14,7 +14,8 @@ impl Containers {
         if found.task.is_local() {
             return self.kill(found.id(), signal).await;
         }
-        let (executor, container) = (self.executor()?, self.running(found.id()).await?);
+        let executor = self.executor()?;
+        let container = self.running(found.id()).await?;
         let event = executor.event(&found.task, None, "kill");
         executor.report(event.with("signal", signal.number()));
         container.signal(signal.number()).await?;
@@ -39,7 +40,8 @@ impl Containers {
         let own = self.describe(found.id(), false).await?.config.stop_signal;
         let signal = options.signal.or(own.parse().ok()).unwrap_or(Signal::TERM).number();
         let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
-        let (executor, container) = (self.executor()?, self.open(&found).await?);
+        let executor = self.executor()?;
+        let container = self.open(&found).await?;
         let event = |action| executor.event(&found.task, None, action);
         executor.report(event("kill").with("signal", signal));
         container.stop(signal, grace).await?;

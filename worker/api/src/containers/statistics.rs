@@ -120,7 +120,8 @@ impl Containers {
 
     /// The first measurement of a client. Each of its keys must select a running container.
     pub async fn measure_first(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
-        let (keys, tasks_only) = (&query.keys, query.tasks_only);
+        let keys = &query.keys;
+        let tasks_only = query.tasks_only;
         let missing = |measurement: &Measurement| {
             let mut keys = keys.iter();
             keys.find(|key| select(&measurement.containers, key).is_empty())
@@ -148,13 +149,13 @@ impl Containers {
     /// The running containers of this node.
     async fn all_running(&self) -> Vec<Running> {
         let containers = self.containers().await.into_iter();
-        let named = |it: NodeContainer| Running {
-            id: it.id().to_owned(),
-            docker_id: it.docker_id(),
-            docker_name: it.docker_name(),
-            name: it.task.name(),
-            is_local: it.task.is_local(),
-            service: it.task.service_name,
+        let named = |container: NodeContainer| Running {
+            id: container.id().to_owned(),
+            docker_id: container.docker_id(),
+            docker_name: container.docker_name(),
+            name: container.task.name(),
+            is_local: container.task.is_local(),
+            service: container.task.service_name,
         };
         containers.filter(NodeContainer::is_running).map(named).collect()
     }
@@ -163,11 +164,12 @@ impl Containers {
     /// its responses is a different one.
     async fn latest(&self, period: Duration) -> Result<Measurement, Error> {
         let mut latest = self.measurements.0.lock().await;
-        let is_current = |it: &&Measurement| it.started.elapsed() < period / 2;
+        let is_current = |measurement: &&Measurement| measurement.started.elapsed() < period / 2;
         if let Some(current) = latest.as_ref().filter(is_current) {
             return Ok(current.clone());
         }
-        let (started, time) = (Instant::now(), Timestamp::now());
+        let started = Instant::now();
+        let time = Timestamp::now();
         let runtime = self.runtime()?.clone();
         let statistics = blocking(move || runtime.statistics()).await?;
         let new = Measurement {
@@ -185,13 +187,18 @@ impl Containers {
 /// Selects the container with this ID or name, those of this service, or those with this ID prefix.
 fn select<'a>(containers: &'a [Running], key: &str) -> Vec<&'a Running> {
     let matches: [&dyn Fn(&Running) -> bool; 4] = [
-        &|it| it.id == key || it.docker_id == key || it.docker_name == key,
-        &|it| it.name.eq_ignore_ascii_case(key),
-        &|it| it.service.eq_ignore_ascii_case(key),
-        &|it| !key.is_empty() && (it.id.starts_with(key) || it.docker_id.starts_with(key)),
+        &|container| {
+            container.id == key || container.docker_id == key || container.docker_name == key
+        },
+        &|container| container.name.eq_ignore_ascii_case(key),
+        &|container| container.service.eq_ignore_ascii_case(key),
+        &|container| {
+            !key.is_empty()
+                && (container.id.starts_with(key) || container.docker_id.starts_with(key))
+        },
     ];
     let found = |is_match: &&dyn Fn(&Running) -> bool| -> Vec<&'a Running> {
-        containers.iter().filter(|it| is_match(it)).collect()
+        containers.iter().filter(|container| is_match(container)).collect()
     };
     let mut found = matches.iter().map(found);
     found.find(|found| !found.is_empty()).unwrap_or_default()
@@ -210,8 +217,8 @@ fn machine() -> Limits {
 impl Measurement {
     /// The measurement for a client that may only know tasks.
     fn limited(mut self, tasks_only: bool) -> Self {
-        if tasks_only && self.containers.iter().any(|it| it.is_local) {
-            let tasks = self.containers.iter().filter(|it| !it.is_local);
+        if tasks_only && self.containers.iter().any(|container| container.is_local) {
+            let tasks = self.containers.iter().filter(|container| !container.is_local);
             self.containers = Arc::new(tasks.cloned().collect());
         }
         self
@@ -219,9 +226,13 @@ impl Measurement {
 
     /// The statistics of the selected containers, or of all.
     fn selected(&self, keys: &[String]) -> Vec<Usage> {
-        let selected = keys.iter().flat_map(|key| select(&self.containers, key));
-        let selected: BTreeSet<&str> = selected.map(|it| it.id.as_str()).collect();
-        let is_selected = |it: &&Running| keys.is_empty() || selected.contains(it.id.as_str());
+        let selected: BTreeSet<&str> = keys
+            .iter()
+            .flat_map(|key| select(&self.containers, key))
+            .map(|container| container.id.as_str())
+            .collect();
+        let is_selected =
+            |container: &&Running| keys.is_empty() || selected.contains(container.id.as_str());
         let containers = self.containers.iter().filter(is_selected);
         containers.filter_map(|running| self.usage(running)).collect()
     }
@@ -280,8 +291,8 @@ mod tests {
             limits: Limits { nano_cpus: None, memory_bytes },
             ..ContainerStatistics::default()
         };
-        let statistics = [("1", None), ("2", Some(5)), ("3", Some(50))];
-        let statistics = statistics.map(|(id, limit)| (id.to_owned(), memory(limit)));
+        let statistics = [("1", None), ("2", Some(5)), ("3", Some(50))]
+            .map(|(id, limit)| (id.to_owned(), memory(limit)));
         let measurement = Measurement {
             started: Instant::now(),
             time: Timestamp::from_secs(1),
@@ -304,13 +315,15 @@ mod tests {
         ] {
             let keys: Vec<String> = keys.iter().map(ToString::to_string).collect();
             let response = measurement.selected(&keys);
-            let found = response.iter();
-            let found: Vec<_> = found.map(|it| (it.name.as_str(), it.memory_limit_bytes)).collect();
+            let found: Vec<_> = response
+                .iter()
+                .map(|usage| (usage.name.as_str(), usage.memory_limit_bytes))
+                .collect();
             assert_eq!(found, expected, "{keys:?}");
-            assert!(response.iter().all(|it| it.nano_cpus == 2));
+            assert!(response.iter().all(|usage| usage.nano_cpus == 2));
         }
         let limited = measurement.limited(true).selected(&[]);
-        let names = limited.iter().map(|it| it.name.as_str());
+        let names = limited.iter().map(|usage| usage.name.as_str());
         assert_eq!(names.collect::<Vec<_>>(), ["web.1", "web.2"]);
     }
 }

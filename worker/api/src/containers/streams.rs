@@ -44,7 +44,8 @@ impl Containers {
         if user.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') {
             return Ok(());
         }
-        let (container, user) = (self.running(key).await?, user.to_owned());
+        let container = self.running(key).await?;
+        let user = user.to_owned();
         // The start of the program reports all other problems.
         let Ok(mut check) = container.transfer_files(&FileRequest::CheckUser { user }) else {
             return Ok(());

@@ -8,7 +8,8 @@ use super::Images;
 
 impl Images {
     pub fn layer_sizes(&self) -> LayerSizes {
-        let (images, mut layers) = (self.store.layer_sizes(), BTreeMap::new());
+        let images = self.store.layer_sizes();
+        let mut layers = BTreeMap::new();
         for (layer, bytes) in images.values().flatten() {
             layers.entry(*layer).or_insert((*bytes, 0)).1 += 1;
         }

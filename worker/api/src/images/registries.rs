@@ -94,7 +94,8 @@ impl Images {
                 ErrorKind::Interrupted.error(format!("image {name} was removed during the upload"))
             }
         })?;
-        let (pushed_as, digest) = (name.clone(), Digest::of(&upload.manifest));
+        let pushed_as = name.clone();
+        let digest = Digest::of(&upload.manifest);
         let recorded = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
         if let Err(error) = recorded.await {
             // The registry has the image, also if the disk is full.

@@ -30,7 +30,8 @@ impl Images {
         credentials: Option<&Credentials>,
     ) -> Result<(), Error> {
         let NewSignature { name, signature, key, push } = request;
-        let (keys, digest) = ([key], name.digest().and_then(|digest| digest.parse().ok()));
+        let keys = [key];
+        let digest = name.digest().and_then(|digest| digest.parse().ok());
         let new = verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
             ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
         })?;
@@ -68,8 +69,11 @@ impl Images {
             ErrorKind::Conflict.error(format!("image {name} {reason}{problem}"))
         };
         let Some(id) = self.store.find(&name).filter(|_| !is_remote) else {
-            let image = registry.client.resolve(&name, credentials).await;
-            let image = image.map_err(|error| ErrorKind::External.error(chain(&error)))?;
+            let image = registry
+                .client
+                .resolve(&name, credentials)
+                .await
+                .map_err(|error| ErrorKind::External.error(chain(&error)))?;
             let found = find(&registry, &[image.digest], keys).await?;
             return found.map_err(|reason| refuse(reason, String::new()));
         };

@@ -16,7 +16,8 @@ pub(super) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + 
 
 /// Returns the images of local containers and of all tasks that have not ended, from the agent's records.
 pub(super) fn images_in_use(parts: &Parts) -> InUse {
-    let (records, images) = (parts.records.clone(), parts.images.clone());
+    let records = parts.records.clone();
+    let images = parts.images.clone();
     let containers = parts.containers.clone();
     Arc::new(move || {
         let mut tasks = recorded_tasks(&records);
@@ -58,8 +59,8 @@ fn users(
 fn image_names(task: &Task) -> impl Iterator<Item = &str> {
     let container = &task.spec.container;
     let mounts = container.mounts.iter();
-    let mounted = mounts.filter(|mount| mount.kind == MountKind::Image);
-    let mounted = mounted.map(|mount| mount.source.as_str());
+    let mounted =
+        mounts.filter(|mount| mount.kind == MountKind::Image).map(|mount| mount.source.as_str());
     mounted.chain([&*container.image])
 }
 
@@ -93,8 +94,8 @@ mod tests {
             };
             let images: Vec<ImageId> = claimed.iter().copied().map(id).collect();
             let claimed = (!images.is_empty()).then_some((task.id, images));
-            let expected = used.iter().map(|name| (id(name), vec![task.name()]));
-            let expected: BTreeMap<_, _> = expected.collect();
+            let expected: BTreeMap<_, _> =
+                used.iter().map(|name| (id(name), vec![task.name()])).collect();
             let found = users(&[task], claimed.into_iter().collect(), |name| Some(id(name)));
             assert_eq!(found, expected, "{state:?}");
         }

@@ -40,8 +40,7 @@ pub(super) async fn export<W: Write + Send + 'static>(
         return without_copy(export, parts, archive).await;
     };
     let last_pass = move || shadow.finish().map(|()| shadow);
-    let shadow = paused(&export, parts, PASS_MAX, || false, last_pass).await?;
-    let shadow = shadow.ok_or_else(|| {
+    let shadow = paused(&export, parts, PASS_MAX, || false, last_pass).await?.ok_or_else(|| {
         failure(&format!(
             "the files that changed could not be copied within a pause of {} s",
             PASS_MAX.as_secs()

@@ -34,9 +34,9 @@ impl Copier<'_> {
         let (batches, received) = sync_channel(1);
         let work = move || received.iter().try_for_each(|batch| second.batch(batch));
         std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().spawn_scoped(scope, work);
-            let thread =
-                thread.map_err(|error| Error::file("copy to", destination.as_ref(), error))?;
+            let thread = std::thread::Builder::new()
+                .spawn_scoped(scope, work)
+                .map_err(|error| Error::file("copy to", destination.as_ref(), error))?;
             let own = self.share(directory, destination, &batches);
             drop(batches);
             let other = thread.join().unwrap_or_else(|panic| resume_unwind(panic));
@@ -52,7 +52,8 @@ impl Copier<'_> {
         batches: &SyncSender<Batch>,
     ) -> Result<(), Error> {
         let excluded = std::mem::take(&mut self.excluded);
-        let (mut batch, mut result) = (Batch::new(), Ok(()));
+        let mut batch = Batch::new();
+        let mut result = Ok(());
         let walked = walk(directory, &mut |path, node| {
             if is_excluded(&excluded, path, node)? {
                 return Ok(false);

@@ -29,7 +29,9 @@ pub(crate) fn own_layer(
     };
     let destination = step.destination.as_str();
     let is_empty = match merged.open(destination, DIRECTORY) {
-        Ok(found) => Node::new(found).is_ok_and(|it| it.names().is_ok_and(|it| it.is_empty())),
+        Ok(found) => {
+            Node::new(found).is_ok_and(|node| node.names().is_ok_and(|names| names.is_empty()))
+        }
         Err(errno) => errno == Errno::NOENT,
     };
     let path = types::container_spec::clean_path(path);
@@ -66,7 +68,8 @@ mod tests {
         std::fs::write(dir.path().join("source/file"), "").unwrap();
         std::fs::write(dir.path().join("image/file"), "").unwrap();
         let open = |name| LayerMount::directory(&dir.path().join(name)).unwrap();
-        let (source, image) = (open("source"), open("image"));
+        let source = open("source");
+        let image = open("image");
         for (sources, destination, upper, is_direct) in [
             (".", "/empty/", "image", true),
             ("a", "/new/below", "image", true),

@@ -40,19 +40,24 @@ pub(crate) fn unpack(
     name: &str,
 ) -> Result<(), Error> {
     let failed = |error: io::Error| Error::file("unpack", name.as_ref(), error);
-    let root = target.open(destination, OFlags::RDONLY | OFlags::DIRECTORY);
-    let root = root.map_err(|errno| failed(errno.into()))?;
-    let (ids, place) = (Some(Ids::default()), Path::new(destination));
+    let root = target
+        .open(destination, OFlags::RDONLY | OFlags::DIRECTORY)
+        .map_err(|errno| failed(errno.into()))?;
+    let ids = Some(Ids::default());
+    let place = Path::new(destination);
     let what = format!("the archive {name}");
     let mut tree = Tree::at(root, place, &what, ids, Replaced::Removed);
     let mut tar = TarReader::new(decompress(file).map_err(failed)?, &what);
-    let (mut buffer, mut bytes, mut files) = (vec![0; 128 << 10], 0, 0);
+    let mut buffer = vec![0; 128 << 10];
+    let mut bytes = 0;
+    let mut files = 0;
     let mut next_check = CHECK_BYTES;
     while let Some(mut entry) = tar.next_entry()? {
         files += 1;
         check_size(name, bytes, files)?;
         if let Some((uid, gid)) = owner {
-            (entry.uid, entry.gid) = (uid, gid);
+            entry.uid = uid;
+            entry.gid = gid;
         }
         let is_kept = |name: &[u8]| name.starts_with(b"user.") || name == b"security.capability";
         entry.xattrs.retain(|name, _| is_kept(name));

@@ -33,7 +33,8 @@ pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, E
     let Some(fetched) = receive(job).await? else {
         return Ok(None);
     };
-    let (resources, path) = (Arc::clone(job.resources), job.request.dockerfile_path.clone());
+    let resources = Arc::clone(job.resources);
+    let path = job.request.dockerfile_path.clone();
     let needs_file = job.request.dockerfile.is_empty();
     let opened = blocking(move || open(fetched, &resources, &path, needs_file));
     let (context, dockerfile, ignore) = opened.await?;
@@ -80,12 +81,13 @@ fn open(
 ) -> Result<(Context, Option<Vec<u8>>, String), Error> {
     let root = LayerMount::directory(&fetched.files)?;
     let path = if path.is_empty() { DOCKERFILE } else { path };
-    let dockerfile = needs_file.then(|| {
-        let lower = || read(&root, "dockerfile").filter(|_| path == DOCKERFILE);
-        let found = read(&root, path).or_else(lower);
-        found.ok_or_else(|| Error::Refused(format!("the context has no file {path}")))
-    });
-    let dockerfile = dockerfile.transpose()?;
+    let dockerfile = needs_file
+        .then(|| {
+            let lower = || read(&root, "dockerfile").filter(|_| path == DOCKERFILE);
+            let found = read(&root, path).or_else(lower);
+            found.ok_or_else(|| Error::Refused(format!("the context has no file {path}")))
+        })
+        .transpose()?;
     let text = read(&root, &format!("{path}{IGNORE}")).or_else(|| read(&root, IGNORE));
     let text = String::from_utf8_lossy(&text.unwrap_or_default()).into_owned();
     let ignore =

@@ -267,8 +267,8 @@ impl<'a> Planner<'a> {
             let name = unset.0;
             if self.warnings.len() < limits::WARNINGS_MAX && !state.scope.is_declared(&name) {
                 let known = similar(&name, state.scope.names());
-                let known = known.map(|known| format!(" (did you mean ${known}?)"));
-                let known = known.unwrap_or_default();
+                let known =
+                    known.map(|known| format!(" (did you mean ${known}?)")).unwrap_or_default();
                 let message = format!("Usage of undefined variable '${name}'{known}");
                 self.warn(Rule::UndefinedVar, at, message);
             }

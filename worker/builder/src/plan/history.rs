@@ -91,7 +91,8 @@ fn go_quoted(text: &str) -> String {
 
 /// `5m0s`, `1.5s`
 fn go_duration(duration: Duration) -> String {
-    let (minutes, seconds) = (duration.as_secs() / 60, duration.as_secs() % 60);
+    let minutes = duration.as_secs() / 60;
+    let seconds = duration.as_secs() % 60;
     let fraction = format!("{:09}", duration.subsec_nanos());
     let fraction = match fraction.trim_end_matches('0') {
         "" => String::new(),

@@ -10,7 +10,8 @@ type Exposed = (Vec<String>, Vec<(Rule, String)>);
 
 /// Converts `80`, `443/udp`, `8000-8002` and `8080:80` to ports with a protocol. Also returns warnings.
 pub(super) fn exposed(words: &[String]) -> Result<Exposed, String> {
-    let (mut ports, mut warnings) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut warnings = Vec::new();
     for word in words {
         let invalid = |problem: String| format!("invalid port: {word:?}: {problem}");
         let (address, written) = word.split_once('/').unwrap_or((word, "tcp"));
@@ -39,7 +40,8 @@ pub(super) fn exposed(words: &[String]) -> Result<Exposed, String> {
             let number = text.parse::<u16>().ok().filter(|number| *number > 0);
             number.ok_or_else(|| invalid(format!("invalid containerPort: {range}")))
         };
-        let (first, last) = (number(first)?, number(last)?);
+        let first = number(first)?;
+        let last = number(last)?;
         if first > last {
             return Err(invalid(format!("invalid containerPort: {range}")));
         }

@@ -26,7 +26,8 @@ fn options() -> PlanOptions {
 
 /// Plans with base images that only have a command.
 fn planned(text: &[u8], options: &PlanOptions) -> Result<Plan, Error> {
-    let (mut images, mut warnings) = (BTreeMap::new(), Vec::new());
+    let mut images = BTreeMap::new();
+    let mut warnings = Vec::new();
     let file = dockerfile::parse(text)?;
     loop {
         match plan(&file, options, &images, &mut warnings)? {
@@ -64,9 +65,12 @@ fn recorded_configurations_and_histories() {
         }
         assert_eq!(config, expected["config"], "{case}");
         let history = plan.history.iter().map(|entry| entry.created_by.as_str());
-        let recorded = expected["history"].as_array().into_iter().flatten();
-        let recorded: Vec<_> =
-            recorded.map(|entry| entry["created_by"].as_str().unwrap()).collect();
+        let recorded: Vec<_> = expected["history"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|entry| entry["created_by"].as_str().unwrap())
+            .collect();
         assert_eq!(history.collect::<Vec<_>>(), recorded, "{case}");
         compared += 1;
     }
@@ -97,7 +101,8 @@ fn keys_spell_networks_and_mounts_as_the_last_release() {
         let options = PlanOptions { allows_host_network: true, ..options() };
         let plan = planned(format!("FROM a\nRUN {flags} b").as_bytes(), &options).unwrap();
         let key = serde_json::to_value(&plan.steps[0].operation).unwrap();
-        let (run, mount) = (&key["Run"], &key["Run"]["mounts"][0]);
+        let run = &key["Run"];
+        let mount = &key["Run"]["mounts"][0];
         assert_eq!(
             json!([run["network"], mount["kind"], mount["sharing"]]),
             json!(expected),

@@ -45,7 +45,8 @@ impl AgentSocket {
         let parent = File::open(directory).map_err(failed)?;
         let address = format!("/proc/self/fd/{}/{name}", parent.as_raw_fd());
         let listener = UnixListener::bind(address).map_err(failed)?;
-        let (uid, gid) = (host_id(ids, mount.uid)?, host_id(ids, mount.gid)?);
+        let uid = host_id(ids, mount.uid)?;
+        let gid = host_id(ids, mount.gid)?;
         std::os::unix::fs::chown(&path, Some(uid), Some(gid)).map_err(failed)?;
         let mode = Permissions::from_mode(mount.mode.unwrap_or(SOCKET_MODE));
         std::fs::set_permissions(&path, mode).map_err(failed)?;

@@ -78,7 +78,8 @@ impl Caches {
         work: &Path,
         fill: &dyn Fn(&Path) -> Result<(), Error>,
     ) -> Result<PathBuf, Error> {
-        let (path, new) = (self.path(mount), work.join("cache"));
+        let path = self.path(mount);
+        let new = work.join("cache");
         let failed = |error| Error::file("create the cache", &path, error);
         if let Ok(existing) = File::open(&path) {
             // The time selects the caches that are removed first.
@@ -91,7 +92,8 @@ impl Caches {
         std::os::unix::fs::chown(&new, Some(mount.uid), Some(mount.gid)).map_err(failed)?;
         let mode = Permissions::from_mode(mount.mode.unwrap_or(CACHE_MODE));
         std::fs::set_permissions(&new, mode).map_err(failed)?;
-        let (here, flags) = (rustix::fs::CWD, rustix::fs::RenameFlags::NOREPLACE);
+        let here = rustix::fs::CWD;
+        let flags = rustix::fs::RenameFlags::NOREPLACE;
         match rustix::fs::renameat_with(here, &new, here, &path, flags) {
             Err(errno) if errno.kind() != ErrorKind::AlreadyExists => Err(failed(errno.into())),
             Ok(()) | Err(_) => Ok(path),

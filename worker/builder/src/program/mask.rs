@@ -18,8 +18,11 @@ pub(super) struct Mask<'a> {
 
 impl<'a> Mask<'a> {
     pub(super) fn new(secrets: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let lines = secrets.into_iter().flat_map(|secret| secret.split(|byte| *byte == b'\n'));
-        let mut lines: Vec<&[u8]> = lines.map(<[u8]>::trim_ascii).collect();
+        let mut lines: Vec<&[u8]> = secrets
+            .into_iter()
+            .flat_map(|secret| secret.split(|byte| *byte == b'\n'))
+            .map(<[u8]>::trim_ascii)
+            .collect();
         lines.sort_unstable_by_key(|line| std::cmp::Reverse(line.len()));
         let mut mask = Self::default();
         for line in lines.into_iter().filter(|line| line.len() >= LEN_MIN) {
@@ -34,12 +37,15 @@ impl<'a> Mask<'a> {
             return bytes;
         }
         let all = [std::mem::take(&mut self.held), bytes].concat();
-        let (mut shown, mut rest) = (Vec::new(), &all[..]);
+        let mut shown = Vec::new();
+        let mut rest = &all[..];
         while let Some((&first, others)) = rest.split_first() {
             let start = &rest[..rest.len().min(LEN_MIN)];
-            let similar = self.lines.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-            let similar = similar.take_while(|(key, _)| key.starts_with(start));
-            let mut similar = similar.flat_map(|(_, lines)| lines);
+            let mut similar = self
+                .lines
+                .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
+                .take_while(|(key, _)| key.starts_with(start))
+                .flat_map(|(_, lines)| lines);
             match similar.find(|line| rest.starts_with(line) || !is_last && line.starts_with(rest))
             {
                 Some(line) if line.len() > rest.len() => break,

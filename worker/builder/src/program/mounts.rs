@@ -67,7 +67,8 @@ impl Mounts {
 
     /// Converts the mounts for the runtime. Secrets are only in memory.
     pub(super) fn open(&self, runtime: &Runtime) -> Result<(ContainerSecrets, SpecMounts), Error> {
-        let (mut secrets, mut spec) = (ContainerSecrets::default(), SpecMounts::default());
+        let mut secrets = ContainerSecrets::default();
+        let mut spec = SpecMounts::default();
         let volume = |mount: &StepMount, data| VolumeMount {
             target: mount.target.clone(),
             data,
@@ -108,7 +109,8 @@ impl Mounts {
 
     /// Adds the secrets.
     fn add_contents(&self, runtime: &Runtime, secrets: &mut ContainerSecrets) -> Result<(), Error> {
-        let (mut files, mut targets) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut targets = Vec::new();
         let mut add = |target: &str, mode, (uid, gid), data| {
             let path = files.len().to_string();
             targets.push((path.clone(), target.to_owned()));

@@ -18,7 +18,8 @@ const CAPABILITY_BYTES: usize = 20;
 
 /// Replaces the IDs of the host by those in the container, which images have.
 pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
-    let (root, descriptors) = (Node::at(rustix::fs::CWD, layer)?, Descriptors::open()?);
+    let root = Node::at(rustix::fs::CWD, layer)?;
+    let descriptors = Descriptors::open()?;
     restore_file(&root, ids, &descriptors)?;
     let mut linked = BTreeSet::new();
     walk(&root.into(), &mut |_, node| {
@@ -34,7 +35,8 @@ fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<
     let stat = node.stat();
     // The kernel creates whiteouts for root of the host.
     let inner = |id: u32| id.checked_sub(ids.first).filter(|id| *id < ids.count).unwrap_or(0);
-    let (uid, gid) = (Uid::from_raw(inner(stat.st_uid)), Gid::from_raw(inner(stat.st_gid)));
+    let uid = Uid::from_raw(inner(stat.st_uid));
+    let gid = Gid::from_raw(inner(stat.st_gid));
     let change = || chownat(node, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH);
     if node.kind() != FileType::RegularFile {
         return Ok(change()?);

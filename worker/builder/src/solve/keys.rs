@@ -29,8 +29,8 @@ impl Solver<'_> {
                 }
             }
             Operation::Run(run) => {
-                let mounts = run.mounts.iter().filter(|mount| mount.from.is_some());
-                let mounts: Vec<&StepMount> = mounts.collect();
+                let mounts: Vec<&StepMount> =
+                    run.mounts.iter().filter(|mount| mount.from.is_some()).collect();
                 for (mount, files) in mounts.into_iter().zip(inputs) {
                     contents.push(self.mounted(mount, files).await?);
                 }
@@ -64,8 +64,9 @@ impl Solver<'_> {
         if let Some(known) = cache.selection(key) {
             return Ok(known);
         }
-        let (copy, files, resources) =
-            (copy.clone(), files.clone(), Arc::clone(self.job.resources));
+        let copy = copy.clone();
+        let files = files.clone();
+        let resources = Arc::clone(self.job.resources);
         let selected = blocking(move || {
             let view = files.open(&resources)?;
             let mut selected = Vec::new();
@@ -74,8 +75,8 @@ impl Solver<'_> {
             }
             let known = |path: &str| files.known_digest(path);
             selection::digest(&view, &selected, &exclusions(&copy.excluded)?, &known)
-        });
-        let selected = selected.await?;
+        })
+        .await?;
         cache.put_selection(key, selected);
         Ok(selected)
     }

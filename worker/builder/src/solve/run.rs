@@ -119,8 +119,9 @@ impl Solver<'_> {
         mount: &StepMount,
         files: Option<&Files>,
     ) -> Result<(), Error> {
-        let (resources, files, mut mount) =
-            (Arc::clone(self.job.resources), files.cloned(), mount.clone());
+        let resources = Arc::clone(self.job.resources);
+        let files = files.cloned();
+        let mut mount = mount.clone();
         let created = blocking(move || {
             let source = std::mem::take(&mut mount.path);
             let fill = |directory: &Path| {
@@ -143,7 +144,8 @@ impl Solver<'_> {
         files: &Files,
     ) -> Result<(), Error> {
         const NAME: &str = "copy";
-        let (resources, files) = (Arc::clone(self.job.resources), files.clone());
+        let resources = Arc::clone(self.job.resources);
+        let files = files.clone();
         let directory = mounts.scratch().join(format!("{NAME}-{}", mounts.directories.len()));
         let step =
             CopyStep { destination: format!("/{NAME}"), ..CopyStep::content_of(&mount.path) };

@@ -110,8 +110,8 @@ impl Case {
         let mut client = CaseClient::default();
         client.contexts.insert(String::new(), context.to_owned());
         let mut file = "Dockerfile".to_owned();
-        let args = self.lines(args);
-        let mut args = args.iter();
+        let lines = self.lines(args);
+        let mut args = lines.iter();
         while let Some(flag) = args.next() {
             match flag.as_str() {
                 "--check" => request.only_checks = true,
@@ -126,8 +126,10 @@ impl Case {
                             request.platform = Some(swarm_builder::parse_platform(value).unwrap());
                         }
                         "--build-arg" => {
-                            let given = value.contains('=').then(|| rest.to_owned());
-                            let given = given.or_else(|| env.get(name).cloned());
+                            let given = value
+                                .contains('=')
+                                .then(|| rest.to_owned())
+                                .or_else(|| env.get(name).cloned());
                             request.args.extend(given.map(|given| (name.to_owned(), given)));
                         }
                         "--build-context" => {
@@ -150,8 +152,8 @@ impl Case {
             }
         }
         let own = context.join(format!("{file}.dockerignore"));
-        let ignore = std::fs::read_to_string(own);
-        let ignore = ignore.or_else(|_| std::fs::read_to_string(context.join(".dockerignore")));
+        let ignore = std::fs::read_to_string(own)
+            .or_else(|_| std::fs::read_to_string(context.join(".dockerignore")));
         request.ignore = ignore.unwrap_or_default();
         client.ignore = Ignore::parse(&request.ignore).unwrap();
         request.dockerfile = std::fs::read(context.join(file)).unwrap();
@@ -206,11 +208,13 @@ impl Case {
         let has_base = self.expected["config"]["Cmd"] == json!(["sh"])
             || parts.history.first().is_some_and(|entry| entry.created_by.is_empty());
         let new = &parts.layers[if has_base { BASE_LAYERS } else { 0 }..];
-        let directories = new.iter().map(|layer| {
-            let mut directories = node.images.layer_directories(&[*layer]).unwrap();
-            directories.remove(0)
-        });
-        let directories: Vec<PathBuf> = directories.collect();
+        let directories: Vec<PathBuf> = new
+            .iter()
+            .map(|layer| {
+                let mut directories = node.images.layer_directories(&[*layer]).unwrap();
+                directories.remove(0)
+            })
+            .collect();
         let mut problems =
             files::compare(&files::recorded(&self.expected["files"]), &files::built(&directories));
         if self.expected["layers"] != json!(new.len()) {
@@ -233,15 +237,20 @@ impl Case {
         if found != self.expected["config"] {
             problems.push(format!("expected {}, found {found}", self.expected["config"]));
         }
-        let expected = self.expected["history"].as_array().into_iter().flatten();
-        let expected: Vec<(&str, bool)> = expected
+        let expected: Vec<(&str, bool)> = self.expected["history"]
+            .as_array()
+            .into_iter()
+            .flatten()
             .map(|entry| {
                 (entry["created_by"].as_str().unwrap(), entry["empty_layer"] == json!(true))
             })
             .collect();
-        let found = parts.history.iter().filter(|entry| !entry.comment.is_empty());
-        let found: Vec<_> =
-            found.map(|entry| (entry.created_by.as_str(), entry.empty_layer)).collect();
+        let found: Vec<_> = parts
+            .history
+            .iter()
+            .filter(|entry| !entry.comment.is_empty())
+            .map(|entry| (entry.created_by.as_str(), entry.empty_layer))
+            .collect();
         if expected != found {
             problems.push(format!("expected {expected:#?}, found {found:#?}"));
         }
@@ -258,9 +267,11 @@ impl Case {
     fn error(&self, error: &Error) -> Vec<String> {
         let text = self.expected["error"].as_str().unwrap();
         let (_, message) = text.rsplit_once("failed to solve: ").unwrap();
-        let marked = text.lines().filter(|line| line.contains("| >>>"));
-        let marked: Vec<usize> =
-            marked.filter_map(|line| line.split('|').next()?.trim().parse().ok()).collect();
+        let marked: Vec<usize> = text
+            .lines()
+            .filter(|line| line.contains("| >>>"))
+            .filter_map(|line| line.split('|').next()?.trim().parse().ok())
+            .collect();
         let lines =
             error.lines().map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
         let found = failure::chain(error);

@@ -49,7 +49,8 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextF
         } else {
             FileKind::File { size: metadata.len() }
         };
-        let (is_ignored, before) = (ignore.line(&path).is_some(), files.len());
+        let is_ignored = ignore.line(&path).is_some();
+        let before = files.len();
         if !is_ignored || metadata.is_dir() {
             files.push(ContextFile {
                 path: path.clone(),
@@ -86,7 +87,8 @@ impl Client for CaseClient {
         context: &str,
         files: Vec<u32>,
     ) -> Result<mpsc::Receiver<Result<FileChunk, String>>, String> {
-        let (directory, listed) = (self.contexts[context].clone(), self.files(context));
+        let directory = self.contexts[context].clone();
+        let listed = self.files(context);
         let (sender, receiver) = mpsc::channel(files.len());
         for file in files {
             let path = &listed[file as usize].path;

@@ -58,8 +58,8 @@ impl Node {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = tempfile::tempdir().unwrap();
-        let images = ImageStore::open(&dir.path().join("images"), image::Options::default());
-        let images = images.unwrap();
+        let images =
+            ImageStore::open(&dir.path().join("images"), image::Options::default()).unwrap();
         let base = dir.path().join("base.tar");
         let script = cases().join("base.sh");
         let made = Command::new("sh").arg(script).arg(&base).status().unwrap();
@@ -94,8 +94,7 @@ fn cases() -> PathBuf {
 
 /// The program that `cargo build -p swarm-shim` creates.
 fn shim() -> PathBuf {
-    let directory = std::env::var_os("SWARM_BIN_DIR").map(PathBuf::from);
-    let directory = directory.unwrap_or_else(|| {
+    let directory = std::env::var_os("SWARM_BIN_DIR").map(PathBuf::from).unwrap_or_else(|| {
         let own = std::env::current_exe().unwrap();
         own.ancestors().nth(2).unwrap().to_owned()
     });

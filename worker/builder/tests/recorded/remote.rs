@@ -23,7 +23,8 @@ struct Server {
 impl Server {
     async fn start() -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let (files, mut task) = (tempfile::tempdir().unwrap(), JoinSet::new());
+        let files = tempfile::tempdir().unwrap();
+        let mut task = JoinSet::new();
         let url = format!("http://{}", listener.local_addr().unwrap());
         task.spawn(serve(listener, files.path().to_owned()));
         Self { url, files, _task: task }
@@ -35,7 +36,8 @@ async fn serve(listener: TcpListener, root: PathBuf) {
     while let Ok((stream, _)) = listener.accept().await {
         let root = root.clone();
         connections.spawn(async move {
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
             while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
             let path = head.split([' ', '?']).nth(1).unwrap_or_default();
             let is_permitted =
@@ -63,11 +65,13 @@ fn with_host_network(dockerfile: &str) -> BuildRequest {
 #[tokio::test(flavor = "multi_thread")]
 async fn downloads_are_added_and_used_as_contexts() {
     let Some(node) = Node::new() else { return };
-    let (server, client) = (Server::start().await, CaseClient::default());
+    let server = Server::start().await;
+    let client = CaseClient::default();
     let script = "echo a >a.txt; mkdir private c; echo p >private/p; cd c; echo f >f; echo i >ignored; chmod 644 *
         echo ignored >.dockerignore; printf 'FROM scratch\\nCOPY [fi]* /x/' >Dockerfile; tar czf ../c.tgz .";
     shell(server.files.path(), script);
-    let (url, digest) = (&server.url, Digest::of(b"a\n"));
+    let url = &server.url;
+    let digest = Digest::of(b"a\n");
     let private = url.replace("//", "//user:hidden@");
     let text = format!(
         "FROM scratch
@@ -117,7 +121,8 @@ async fn repositories_are_added_and_used_as_contexts() {
     if !test_machine::has_program("git") {
         return test_machine::missing("needs git");
     }
-    let (server, client) = (Server::start().await, CaseClient::default());
+    let server = Server::start().await;
+    let client = CaseClient::default();
     let script = "git init -q -b main work; cd work; git config user.name a; git config user.email a@example.com
         mkdir sub; echo 1 >sub/f; ln -s .. out; printf 'FROM scratch\\nCOPY sub /x' >Dockerfile
         git add .; git commit -qm 1; git tag v1; echo 2 >sub/f; git commit -qam 2

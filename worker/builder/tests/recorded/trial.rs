@@ -35,7 +35,8 @@ impl Node {
 
     /// The files of an image as `PATH MODE UID:GID TEXT`, without those in `/bin`.
     pub(crate) fn files(&self, image: ImageId) -> Vec<String> {
-        let (mut archive, mut files) = (Vec::new(), Vec::new());
+        let mut archive = Vec::new();
+        let mut files = Vec::new();
         self.builder.write_files(image, &mut archive).unwrap();
         let mut tar = TarReader::new(&archive[..], "the image");
         while let Some(entry) = tar.next_entry().unwrap() {

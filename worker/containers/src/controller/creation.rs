@@ -32,7 +32,8 @@ impl Inner {
 
     /// Creates the container unless it exists, and connects it. Nothing remains after an error.
     async fn make(&self) -> Result<(), Error> {
-        let (shared, stopping) = (Arc::clone(&self.shared), self.stopping.clone());
+        let shared = Arc::clone(&self.shared);
+        let stopping = self.stopping.clone();
         let mut new = Preparation::new(shared, self.task(), self.local.clone(), stopping);
         let existing = match self.find().await? {
             None => None,
@@ -88,21 +89,23 @@ impl Inner {
     }
 
     async fn create_container(&self, new: &mut Preparation) -> Result<(), Error> {
-        let (shared, id) = (Arc::clone(&self.shared), self.id);
+        let shared = Arc::clone(&self.shared);
+        let id = self.id;
         let record = Record { created_at: Timestamp::now(), ..std::mem::take(&mut new.record) };
         let written = blocking(move || shared.records.put(id, &record)).await;
         written
             .map_err(|error| Error::Fatal(format!("failed to record the container: {error}")))?;
-        let (id, secrets) = (id.to_string(), std::mem::take(&mut new.secrets));
-        let (runtime, spec) = (&self.shared.runtime, &new.plan.spec);
+        let id = id.to_string();
+        let secrets = std::mem::take(&mut new.secrets);
+        let runtime = &self.shared.runtime;
+        let spec = &new.plan.spec;
         let created = async {
             match self.local {
                 Some(_) => runtime.restart(&id, spec, secrets).await,
                 None => runtime.create_with(&id, spec, secrets).await,
             }
         };
-        let created = Span::child("create container").run(created).await;
-        let created = created.map_err(refused)?;
+        let created = Span::child("create container").run(created).await.map_err(refused)?;
         self.report("create", |event| event);
         self.connect(new, created).await
     }
@@ -131,7 +134,8 @@ impl Inner {
         if fault.is_none_or(|fault| fault.step != Step::ShimDied) {
             return Ok(false);
         }
-        let (shared, id) = (Arc::clone(&self.shared), self.id);
+        let shared = Arc::clone(&self.shared);
+        let id = self.id;
         let record = blocking(move || shared.records.get(id)).await;
         Ok(record.is_none_or(|record| !record.is_started))
     }

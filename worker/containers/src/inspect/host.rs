@@ -10,7 +10,8 @@ use crate::shared::Shared;
 impl Facts {
     /// The requested settings, with the defaults of this node.
     pub(super) fn host_config(&self, shared: &Shared) -> HostConfig {
-        let (task, runtime) = (&self.task.spec, &self.plan.spec);
+        let task = &self.task.spec;
+        let runtime = &self.plan.spec;
         let mut config = HostConfig::of_task(task, &self.task.host_ports);
         if !self.task.is_local() {
             config.add_service(&task.container);

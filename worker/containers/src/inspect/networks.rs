@@ -65,7 +65,8 @@ impl Facts {
 }
 
 fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) -> Addresses {
-    let text = |address: Option<IpAddr>| address.map_or_else(String::new, |it| it.to_string());
+    let text =
+        |address: Option<IpAddr>| address.map_or_else(String::new, |address| address.to_string());
     let gateway = |is_ipv4| {
         let mut gateways = gateways.iter().copied();
         text(gateways.find(|gateway| gateway.is_ipv4() == is_ipv4))

@@ -122,9 +122,11 @@ fn containers_use_nameservers_of_their_spec() {
 #[test]
 fn resolver_follows_the_networks_unless_a_program_has_replaced_it() {
     let dir = tempfile::tempdir().unwrap();
-    let (task, path) = (crate::plan::tests::task(), dir.path().join("resolv.conf"));
+    let task = crate::plan::tests::task();
+    let path = dir.path().join("resolv.conf");
     let on = |network| Sandbox::new(task.id, vec![interface(Some(network), &["10.0.1.5/24"])]);
-    let (bridge, web) = (on(DEFAULT_BRIDGE), on(NetworkId::from_number(7)));
+    let bridge = on(DEFAULT_BRIDGE);
+    let web = on(NetworkId::from_number(7));
     let text = |sandbox| {
         let dns = resolver(&task, Some(sandbox), &host_resolv_conf(), &reachable_resolv_conf());
         dns.unwrap().to_string()

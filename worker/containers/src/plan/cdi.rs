@@ -84,8 +84,8 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
                 continue;
             }
             let name = path.display().to_string();
-            let text = std::fs::read_to_string(&path);
-            let text = text.map_err(|error| device_error(&name, error))?;
+            let text =
+                std::fs::read_to_string(&path).map_err(|error| device_error(&name, error))?;
             let description = Description::parse(&text);
             descriptions.push(description.map_err(|error| device_error(&name, error))?);
         }

@@ -117,7 +117,7 @@ fn create_source(
 
 /// Creates a directory and its missing parents for all users, as Docker does.
 fn create_readable(path: &Path, owner: Option<u32>) -> std::io::Result<()> {
-    let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
+    let missing: Vec<&Path> = path.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     for dir in missing.into_iter().rev() {
         match std::fs::create_dir(dir) {
             Ok(()) => {}
@@ -180,7 +180,8 @@ fn add_devices(
         if (kind.is_dir() || kind.is_char_device() || kind.is_block_device())
             && let Some(name) = name.to_str()
         {
-            let (source, target) = (format!("{source}/{name}"), format!("{target}/{name}"));
+            let source = format!("{source}/{name}");
+            let target = format!("{target}/{name}");
             add_devices(spec, &source, &target, access, depth + 1)?;
         }
     }
@@ -216,7 +217,9 @@ pub(crate) fn add_all_devices(spec: &mut RuntimeSpec) -> Result<(), Error> {
 /// regular files.
 fn file_type(entry: &std::fs::DirEntry) -> std::io::Result<std::fs::FileType> {
     match entry.file_type()? {
-        kind if kind.is_file() => Ok(entry.metadata().map_or(kind, |it| it.file_type())),
+        kind if kind.is_file() => {
+            Ok(entry.metadata().map_or(kind, |metadata| metadata.file_type()))
+        }
         kind => Ok(kind),
     }
 }

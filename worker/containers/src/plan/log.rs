@@ -57,13 +57,19 @@ pub(crate) fn log(
 /// The selected labels and environment variables.
 fn details(plan: &Plan, image: &ImageConfig, settings: &LogSettings) -> Labels {
     // Labels of the container replace those of the image.
-    let labels = image.labels.iter().chain(&plan.labels);
-    let labels = labels.filter(|(name, _)| settings.labels.selects(name));
-    let labels = labels.map(|(name, value)| (name.clone(), value.clone()));
-    let variables = plan.spec.env.iter();
-    let variables = variables.filter_map(|entry| entry.split_once('='));
-    let variables = variables.filter(|(name, _)| settings.env.selects(name));
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let labels = image
+        .labels
+        .iter()
+        .chain(&plan.labels)
+        .filter(|(name, _)| settings.labels.selects(name))
+        .map(|(name, value)| (name.clone(), value.clone()));
+    let variables = plan
+        .spec
+        .env
+        .iter()
+        .filter_map(|entry| entry.split_once('='))
+        .filter(|(name, _)| settings.env.selects(name))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
     labels.chain(variables).collect()
 }
 
@@ -85,15 +91,16 @@ fn plan_receiver(
                 let reason = format!("journald does not run on this node: {JOURNALD} is missing");
                 return Err(Error::Log(reason));
             }
-            let fields = [
+            let mut fields = [
                 ("CONTAINER_ID", task.id.to_string()[..SHORT_ID].to_owned()),
                 ("CONTAINER_ID_FULL", task.id.to_string()),
                 ("CONTAINER_NAME", task.container_name()),
                 ("CONTAINER_TAG", tag.clone()),
                 ("IMAGE_NAME", task.spec.container.image.to_string()),
                 ("SYSLOG_IDENTIFIER", tag),
-            ];
-            let mut fields = fields.map(|(name, value)| (name.to_owned(), value)).to_vec();
+            ]
+            .map(|(name, value)| (name.to_owned(), value))
+            .to_vec();
             for (name, value) in details {
                 fields.extend(journald_name(name).map(|name| (name, value.clone())));
             }
@@ -139,8 +146,8 @@ fn journald_name(name: &str) -> Option<String> {
 }
 
 fn resolve(host: &str, port: u16) -> Result<SocketAddr, Error> {
-    let found = (host, port).to_socket_addrs();
-    let mut found = found.map_err(|error| of_server(host, error.to_string()))?;
+    let mut found =
+        (host, port).to_socket_addrs().map_err(|error| of_server(host, error.to_string()))?;
     found.next().ok_or_else(|| of_server(host, "it has no address".to_owned()))
 }
 
@@ -190,8 +197,8 @@ mod tests {
         let (log, record) = planned("local", &options).unwrap();
         assert_eq!(log, LogOptions::default());
         let expected =
-            [("B", "2"), ("tag", "web/000000000000"), ("team.name", "x"), ("vendor", "v")];
-        let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            [("B", "2"), ("tag", "web/000000000000"), ("team.name", "x"), ("vendor", "v")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(record.details, Labels::from(expected));
         assert_eq!(record.unreadable, None);
         let options = [("labels-regex", "^(team|vend)"), ("env-regex", "[AX]")];

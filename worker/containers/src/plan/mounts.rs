@@ -25,7 +25,8 @@ pub(super) fn plan(
         let filled = |text: &str| {
             expand(text, task, node).map_err(|source| Error::Template { field: "mounts", source })
         };
-        let (source, target) = (filled(&mount.source)?, filled(&mount.target)?);
+        let source = filled(&mount.source)?;
+        let target = filled(&mount.target)?;
         // Placeholders can make a path invalid.
         let invalid =
             |error: PathError| Error::Mount { kind: mount.kind, reason: error.to_string() };

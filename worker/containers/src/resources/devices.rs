@@ -16,7 +16,8 @@ pub(super) struct Devices;
 #[boxed::future]
 impl Resource for Devices {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));
+        let shared = Arc::clone(&new.shared);
+        let task = Arc::clone(&new.task);
         let requested = &task.spec.resources.reservations.generic;
         let reserved = shared.records.reserve(task.id, &shared.resources, requested);
         // A task that is about to exit may still use them.
@@ -26,7 +27,7 @@ impl Resource for Devices {
         new.record.resources = reserved;
         let plan = std::mem::take(&mut new.plan);
         let mut local = new.local.iter();
-        let has_host_users = local.any(|it| it.without_user_namespace);
+        let has_host_users = local.any(|container| container.without_user_namespace);
         let ids = shared.runtime.ids().filter(|_| !has_host_users);
         let resolved = blocking(move || plan::resolve(plan, &task, &names, ids));
         new.plan = resolved.await?;

@@ -19,7 +19,8 @@ pub(super) struct Image;
 #[boxed::future]
 impl Resource for Image {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));
+        let shared = Arc::clone(&new.shared);
+        let task = Arc::clone(&new.task);
         let local = new.local.clone();
         let claimed = blocking(move || claim(&shared, &task, local.as_deref())).await;
         (new.image, new.plan, new.record) = claimed?;
@@ -56,7 +57,8 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
         pulled.map_err(|error| Error::fatal(&error))?;
     }
     // A container of the previous daemon has been verified, and must not wait for the managers.
-    let (node, id) = (Arc::clone(shared), task.id);
+    let node = Arc::clone(shared);
+    let id = task.id;
     if blocking(move || node.records.get(id).is_some()).await {
         return Ok(());
     }

@@ -13,8 +13,10 @@ pub(super) struct Log;
 #[boxed::future]
 impl Resource for Log {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
-        let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));
-        let (image, mut plan) = (new.image.clone(), std::mem::take(&mut new.plan));
+        let shared = Arc::clone(&new.shared);
+        let task = Arc::clone(&new.task);
+        let image = new.image.clone();
+        let mut plan = std::mem::take(&mut new.plan);
         let planned = blocking(move || {
             let log = plan::log(&mut plan, &task, shared.node(), &image, &shared.log_driver)?;
             Ok::<_, Error>((plan, log))

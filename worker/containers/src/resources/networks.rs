@@ -29,7 +29,8 @@ impl Shared {
         self.reported().entry(task.id).or_insert(present);
         self.networks.adjust(task, container.pid()).await?;
         self.report_changes(task.id);
-        let (task, sandbox) = (task.clone(), self.networks.sandbox(task.id));
+        let sandbox = self.networks.sandbox(task.id);
+        let task = task.clone();
         let path = container.etc_dir().join("resolv.conf");
         let updated = blocking(move || names::update_resolver(&path, &task, sandbox.as_ref()));
         updated.await.map_err(|error| Error::temporary(&error))
@@ -56,7 +57,9 @@ impl Resource for Networks {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         new.sandbox = new.shared.networks.reserve(&new.task).await?;
         let (machine, reachable) = blocking(|| (host_resolv_conf(), reachable_resolv_conf())).await;
-        let (task, sandbox, spec) = (&new.task, new.sandbox.as_ref(), &mut new.plan.spec);
+        let task = &new.task;
+        let sandbox = new.sandbox.as_ref();
+        let spec = &mut new.plan.spec;
         let own = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
         spec.extra_hosts = names::hosts(task, &spec.hostname, own.unwrap_or_default(), sandbox);
         if let Some(local) = &new.local {

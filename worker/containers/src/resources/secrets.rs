@@ -24,7 +24,8 @@ pub(super) struct Secrets;
 #[boxed::future]
 impl Resource for Secrets {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), executor::Error> {
-        let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));
+        let shared = Arc::clone(&new.shared);
+        let task = Arc::clone(&new.task);
         let gathered =
             blocking(move || gather(&task, shared.node(), &shared.contents(), &shared.runtime));
         new.secrets = gathered.await?;
@@ -145,9 +146,10 @@ fn expanded(
     let text = std::str::from_utf8(&opened.data).map_err(|_| failed(FillError::NoText))?;
     let found = |kind: &str, target: &str| -> Result<Zeroizing<String>, FillError> {
         let mut uses = task.spec.container.contents();
-        let wanted = uses.find(|it| it.id.kind() == kind && is_target(it, target));
-        let opened = contents.open(task.id, &wanted.ok_or_else(|| unknown(kind, target))?);
-        let opened = opened.map_err(|error| FillError::Missing(error.to_string()))?;
+        let wanted = uses.find(|used| used.id.kind() == kind && is_target(used, target));
+        let opened = contents
+            .open(task.id, &wanted.ok_or_else(|| unknown(kind, target))?)
+            .map_err(|error| FillError::Missing(error.to_string()))?;
         let text = std::str::from_utf8(&opened.data).map_err(|_| FillError::NoText)?;
         Ok(Zeroizing::new(text.to_owned()))
     };

@@ -24,10 +24,10 @@ impl Resource for Volumes {
         new.record.volumes = names.filter(|name| !name.is_empty()).collect();
         // A plugin or the server of a file system may respond late.
         new.turn = Turn::default();
-        let (store, name) = (&new.shared.volumes, new.task.name());
+        let store = &new.shared.volumes;
+        let name = new.task.name();
         let attached = store.attach(new.task.id, &name, requests);
-        let attached = new.unless_stopped(attached).await?;
-        let attached = attached.map_err(|error| unavailable(&error))?;
+        let attached = new.unless_stopped(attached).await?.map_err(|error| unavailable(&error))?;
         new.plan.spec.volumes.extend(attached);
         for request in &new.plan.volumes {
             let volume = request.volume_name(new.task.id);
@@ -44,7 +44,8 @@ impl Resource for Volumes {
     /// Notes that the files of the image are complete. From now on they are never copied again, because
     /// the program may have changed them.
     async fn connect(&self, new: &mut Preparation, _container: &Container) -> Result<(), Error> {
-        let (store, task) = (new.shared.volumes.clone(), new.task.id);
+        let store = new.shared.volumes.clone();
+        let task = new.task.id;
         let completed = blocking(move || store.complete(task)).await;
         completed.map_err(|error| unavailable(&error))
     }
@@ -64,8 +65,5 @@ impl Resource for Volumes {
 
 /// Converts an error of a volume. A fatal one lets the managers try another node.
 pub(crate) fn unavailable(error: &volume::Error) -> Error {
-    match error.is_temporary() {
-        true => Error::temporary(error),
-        false => Error::fatal(error),
-    }
+    if error.is_temporary() { Error::temporary(error) } else { Error::fatal(error) }
 }

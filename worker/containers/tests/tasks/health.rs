@@ -73,17 +73,18 @@ async fn tasks_wait_for_a_later_one_to_become_healthy() {
     };
     let check = "test -e /data/ready || { echo no database; exit 1; }";
     let cpus = std::thread::available_parallelism().unwrap().get();
-    let applications = (0..cpus * 3).map(|number| {
-        with(checked(10 + number as u128, "sleep 1000"), |spec| {
-            let check = ["CMD-SHELL", check].map(str::to_owned);
-            let healthcheck = spec.container.healthcheck.as_mut().unwrap();
-            healthcheck.test = check.to_vec();
-            healthcheck.retries = u32::MAX;
-            spec.container.mounts.push(data());
+    let mut applications: Vec<_> = (0..cpus * 3)
+        .map(|number| {
+            with(checked(10 + number as u128, "sleep 1000"), |spec| {
+                let check = ["CMD-SHELL", check].map(str::to_owned);
+                let healthcheck = spec.container.healthcheck.as_mut().unwrap();
+                healthcheck.test = check.to_vec();
+                healthcheck.retries = u32::MAX;
+                spec.container.mounts.push(data());
+            })
         })
-    });
-    let mut applications: Vec<_> =
-        applications.map(|task| (machine.controller(&task), task)).collect();
+        .map(|task| (machine.controller(&task), task))
+        .collect();
     let mut problem = applications[0].0.problem();
     let starting = { applications.iter_mut() }
         .map(async |(controller, task)| drive(&**controller, task, TaskState::Running).await);

@@ -95,8 +95,8 @@ impl Machine {
             return None;
         }
         let dir = tempfile::tempdir().unwrap();
-        let images = ImageStore::open(&dir.path().join("images"), image::Options::default());
-        let images = images.unwrap();
+        let images =
+            ImageStore::open(&dir.path().join("images"), image::Options::default()).unwrap();
         let mut changes = ImportChanges::default();
         changes.config.env = vec!["FROM_IMAGE=1".to_owned()];
         changes.config.cmd = vec!["true".to_owned()];
@@ -197,7 +197,8 @@ impl Machine {
                 let mut stream = BufReader::new(stream.unwrap());
                 let mut request = String::new();
                 stream.read_line(&mut request).unwrap();
-                let (mut line, mut length) = (String::new(), 0);
+                let mut line = String::new();
+                let mut length = 0;
                 while stream.read_line(&mut line).unwrap() > 2 {
                     if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
                         length = value.trim().parse().unwrap();
@@ -227,8 +228,8 @@ impl Drop for Machine {
         let cleared = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(executor.retain(&BTreeSet::new()))
-        });
-        let cleared = cleared.join();
+        })
+        .join();
         if !std::thread::panicking() {
             cleared.expect("no panic").expect("all resources are removed");
             assert!(self.containers().is_empty() && self.files("records").is_empty());

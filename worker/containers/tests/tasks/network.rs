@@ -85,7 +85,8 @@ async fn restarted_daemon_keeps_networks_until_update() {
     let add = ["link", "add", "sw-in", "type", "bridge"];
     let added = machine.in_network(move || Command::new("ip").args(add).status());
     assert!(added.unwrap().success());
-    let (executor, networks) = (machine.executor(), machine.networks());
+    let executor = machine.executor();
+    let networks = machine.networks();
     networks.set_node_addresses(NodeId::from_number(3), vec!["192.0.2.1".parse().unwrap()], 2377);
     with_timeout(executor.retain(&[].into())).await.unwrap();
     assert_eq!(links(&machine), ["sw-in"]);
@@ -115,8 +116,7 @@ async fn task_has_addresses_and_dns() {
 #[tokio::test]
 async fn task_reaches_its_node_by_name() {
     let Some(machine) = machine() else { return };
-    let listener = machine.in_network(|| std::net::TcpListener::bind("0.0.0.0:0"));
-    let listener = listener.unwrap();
+    let listener = machine.in_network(|| std::net::TcpListener::bind("0.0.0.0:0")).unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         for client in listener.incoming() {

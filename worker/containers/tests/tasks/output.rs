@@ -61,7 +61,8 @@ async fn output_is_followed_to_the_end() {
     drive(&*controller, &mut task, TaskState::Ready).await;
     let mut stream = controller.logs(LogOptions { follow: true, ..LogOptions::default() });
     drive(&*controller, &mut task, TaskState::Running).await;
-    let (mut seen, mut has_caught_up) = (Vec::new(), false);
+    let mut seen = Vec::new();
+    let mut has_caught_up = false;
     while seen.len() < 2 || !has_caught_up {
         let batch = with_timeout(stream.next()).await.unwrap().unwrap();
         has_caught_up |= batch.is_empty();

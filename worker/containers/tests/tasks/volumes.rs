@@ -98,8 +98,8 @@ async fn options_of_volumes_are_applied() {
     let empty = VolumeOptions { no_copy: true, ..VolumeOptions::default() };
     let part = VolumeOptions { subpath: "a/b".to_owned(), ..VolumeOptions::default() };
     let mut memory = VolumeOptions::default();
-    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,mode=750")];
-    let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=1m,mode=750")]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
     memory.driver_config.options = options.into();
     let fixed = Mount { read_only: true, ..volume("db", "/fixed", VolumeOptions::default()) };
     let script = "ls /data; mkdir -p /data/a/b; echo x > /data/a/b/c
@@ -243,13 +243,14 @@ impl Drop for Hanging {
 /// More tasks than a node starts at the same time wait for volumes of a plugin.
 async fn check_waiting_tasks(machine: &Machine, plugin: &str) {
     let cpus = std::thread::available_parallelism().unwrap().get();
-    let stuck = (0..cpus * 3).map(|number| {
-        let task = with(sh(10 + number as u128, "true"), |spec| {
-            spec.container.mounts = of_plugin(&format!("media{number}"), plugin);
-        });
-        machine.controller(&task)
-    });
-    let stuck: Vec<_> = stuck.collect();
+    let stuck: Vec<_> = (0..cpus * 3)
+        .map(|number| {
+            let task = with(sh(10 + number as u128, "true"), |spec| {
+                spec.container.mounts = of_plugin(&format!("media{number}"), plugin);
+            });
+            machine.controller(&task)
+        })
+        .collect();
     let preparing = join_all(stuck.iter().map(|controller| controller.prepare()));
     let others = async {
         assert_eq!(output(machine, sh(1, "echo fine")).await, "fine");

@@ -36,7 +36,8 @@ impl<R: Read> Input<R> {
     pub(super) fn peek(&mut self, bytes: usize) -> io::Result<&[u8]> {
         if self.end - self.start < bytes {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
             while self.end < bytes && self.receive()? {}
         }
         let end = self.end.min(self.start + bytes);
@@ -72,7 +73,8 @@ impl<R: Read> Input<R> {
 impl<R: Read> BufRead for Input<R> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
             self.receive()?;
         }
         Ok(&self.buffer[self.start..self.end])

@@ -41,13 +41,13 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     let mut left = vec![dir.to_owned()];
     while let Some(path) = left.pop() {
-        let it = path.symlink_metadata().unwrap();
+        let metadata = path.symlink_metadata().unwrap();
         let xattr = |name: &str| {
             let mut value = [0; 64];
             let length = rustix::fs::lgetxattr(&path, name, &mut value[..]);
             length.map(|length| value[..length].to_vec()).ok()
         };
-        let content = match it.file_type() {
+        let content = match metadata.file_type() {
             kind if kind.is_dir() => {
                 let entries = std::fs::read_dir(&path).unwrap();
                 left.extend(entries.map(|entry| entry.unwrap().path()));
@@ -55,17 +55,20 @@ fn files(dir: &Path) -> BTreeMap<String, String> {
             }
             kind if kind.is_file() => {
                 let text = std::fs::read_to_string(&path).unwrap();
-                format!("{text} {} {:?}", it.nlink(), xattr("security.capability"))
+                format!("{text} {} {:?}", metadata.nlink(), xattr("security.capability"))
             }
             kind if kind.is_symlink() => format!("{:?}", std::fs::read_link(&path).unwrap()),
-            _ => format!("device {}", it.rdev()),
+            _ => format!("device {}", metadata.rdev()),
         };
-        let owner = (it.uid(), it.gid());
-        let line = format!("{:o} {owner:?} {} {content}", it.mode(), it.mtime());
+        let owner = (metadata.uid(), metadata.gid());
+        let line = format!("{:o} {owner:?} {} {content}", metadata.mode(), metadata.mtime());
         let name = path.strip_prefix(dir).unwrap().display().to_string();
         // The time of a whiteout has no meaning.
-        let line =
-            if it.rdev() == 0 && line.contains("device") { "whiteout".to_owned() } else { line };
+        let line = if metadata.rdev() == 0 && line.contains("device") {
+            "whiteout".to_owned()
+        } else {
+            line
+        };
         found.insert(name, line);
     }
     found

@@ -33,7 +33,8 @@ fn read(fixture: &Fixture, name: &str, path: &str) -> String {
 fn a_layout_loads_with_layers_of_every_compression() {
     let fixture = Fixture::new();
     let top = Tar::new().file("etc/base", "changed").build();
-    let (base, app) = (base(), app());
+    let base = base();
+    let app = app();
     let mut archive = Layout::default();
     let manifest = archive.manifest(
         &config(&[&base, &app, &top]),
@@ -64,7 +65,8 @@ fn a_layout_loads_with_layers_of_every_compression() {
 #[test]
 fn docker_save_archives_load_in_the_old_form_and_the_new() {
     let fixture = Fixture::new();
-    let (base, app) = (base(), app());
+    let base = base();
+    let app = app();
     let old = docker_save(&["web:1", "team/web:2"], &[&base, &app, &base]);
     let first = fixture.load(&old).unwrap();
     assert_eq!(names(&first), [["web:1", "team/web:2"]]);
@@ -81,15 +83,15 @@ fn docker_save_archives_load_in_the_old_form_and_the_new() {
     new.extra.push(("manifest.json".to_owned(), saved.to_string().into_bytes()));
     let second = fixture.load(&new.build()).unwrap();
     assert_eq!(names(&second), [["web:3"]]);
-    let listed = fixture.store.list().into_iter();
-    let mut listed = listed.filter(|image| image.id == second[0].id);
+    let mut listed = fixture.store.list().into_iter().filter(|image| image.id == second[0].id);
     assert!(!listed.next().unwrap().digests.is_empty(), "it has a manifest");
 }
 
 #[test]
 fn an_index_gives_the_image_of_this_platform() {
     let fixture = Fixture::new();
-    let (base, app) = (base(), app());
+    let base = base();
+    let app = app();
     let mut archive = Layout::default();
     let mut foreign_config = config(&[&app]);
     foreign_config["architecture"] = json!("mips");
@@ -149,7 +151,8 @@ fn annotations_name_images_only_when_they_are_names() {
 #[test]
 fn shared_layers_are_stored_once() {
     let fixture = Fixture::new();
-    let (base, app) = (base(), app());
+    let base = base();
+    let app = app();
     fixture.load(&layout("one", &[&base])).unwrap();
     let mut present = Vec::new();
     let two = layout("two", &[&base, &app]);
@@ -174,7 +177,8 @@ fn shared_layers_are_stored_once() {
 #[test]
 fn layers_used_by_a_load_are_kept() {
     let fixture = Fixture::new();
-    let (base, app) = (base(), app());
+    let base = base();
+    let app = app();
     fixture.load(&layout("one", &[&base])).unwrap();
     let remove = || fixture.store.remove("one", false, &|_| false);
     let two = layout("two", &[&base, &app]);
@@ -205,7 +209,8 @@ fn layers_used_by_a_load_are_kept() {
 #[test]
 fn concurrent_loads_and_removals_leave_complete_images() {
     let fixture = Fixture::new();
-    let (base, app) = (base(), app());
+    let base = base();
+    let app = app();
     let one = layout("one", &[&base]);
     let two = layout("two", &[&base, &app]);
     std::thread::scope(|scope| {

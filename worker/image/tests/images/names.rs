@@ -171,7 +171,8 @@ fn removal_keeps_the_references_of_other_repositories() {
         ("", "web", "web@", Ok(None)),
     ] {
         let fixture = Fixture::new();
-        let (store, id) = (&fixture.store, import_many(&fixture, 1)[0]);
+        let store = &fixture.store;
+        let id = import_many(&fixture, 1)[0];
         let digest = store.list()[0].digests[0];
         for name in names.split_whitespace() {
             store.tag(&id.short(), reference(name)).unwrap();
@@ -181,11 +182,12 @@ fn removal_keeps_the_references_of_other_repositories() {
         }
         let references = || {
             let details = store.inspect(&id.short()).ok()?;
-            let all = details.names.iter().chain(&details.digests);
-            let all: Vec<String> = all.map(Reference::to_string).collect();
+            let all: Vec<String> =
+                details.names.iter().chain(&details.digests).map(Reference::to_string).collect();
             Some(all.join(" ").replace(&digest.to_string(), ""))
         };
-        let (before, case) = (references(), format!("{key} of {names}, {pushed}"));
+        let before = references();
+        let case = format!("{key} of {names}, {pushed}");
         let removed = store.remove(&key.replace('@', &format!("@{digest}")), false, UNUSED);
         match (removed, expected) {
             (Ok(_), Ok(left)) => assert_eq!(references().as_deref(), left, "{case}"),

@@ -60,8 +60,9 @@ fn absolute_and_parent_paths_stay_in_the_layer() {
     let store = fixture.dir.path().join("store");
     let before = (top(fixture.dir.path()), top(&store));
     for (row, (layer, path)) in table.into_iter().enumerate() {
-        let loaded = fixture.load(&layout("web", &[&layer.build()]));
-        let loaded = loaded.unwrap_or_else(|e| panic!("row {row}: {}", chain(&e)));
+        let loaded = fixture
+            .load(&layout("web", &[&layer.build()]))
+            .unwrap_or_else(|e| panic!("row {row}: {}", chain(&e)));
         let dir = fixture.store.layers(&loaded[0].id).unwrap().remove(0);
         let made = dir.join(path.trim_start_matches('/'));
         assert!(made.symlink_metadata().is_ok(), "row {row}: {made:?}");

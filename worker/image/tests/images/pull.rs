@@ -58,7 +58,8 @@ impl Remote {
 
 #[test]
 fn a_pulled_image_runs_and_can_be_passed_on() {
-    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let remote = Remote::new();
+    let fixture = Fixture::new();
     let pull = remote.pull(&fixture);
     for layer in pull.missing() {
         remote.receive(&pull, &layer).unwrap();
@@ -87,7 +88,8 @@ fn a_pulled_image_runs_and_can_be_passed_on() {
 
 #[test]
 fn an_interrupted_pull_continues_after_a_restart() {
-    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let remote = Remote::new();
+    let fixture = Fixture::new();
     let pull = remote.pull(&fixture);
     let layers = pull.missing();
     remote.receive(&pull, &layers[1]).unwrap();
@@ -108,7 +110,8 @@ fn an_interrupted_pull_continues_after_a_restart() {
 
 #[test]
 fn invalid_images_leave_no_files() {
-    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let remote = Remote::new();
+    let fixture = Fixture::new();
     let before = fixture.paths();
     let pull = remote.pull(&fixture);
     let layers = pull.missing();
@@ -126,8 +129,10 @@ fn invalid_images_leave_no_files() {
 
 #[test]
 fn documents_must_belong_together() {
-    let (remote, fixture) = (Remote::new(), Fixture::new());
-    let (mut other_config, mut further) = (remote.documents.clone(), remote.documents);
+    let remote = Remote::new();
+    let fixture = Fixture::new();
+    let mut other_config = remote.documents.clone();
+    let mut further = remote.documents;
     other_config.config = b"{}".to_vec();
     // With its digest, the image would pass for another one, which may be signed.
     further.manifests.push(b"the manifest of another image".to_vec());
@@ -188,7 +193,9 @@ fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
 
 #[test]
 fn exact_archives_keep_digests_and_signatures() {
-    let (remote, old, new) = (Remote::new(), Fixture::new(), Fixture::new());
+    let remote = Remote::new();
+    let old = Fixture::new();
+    let new = Fixture::new();
     let name = copy(&remote, &old);
     let id = old.store.find(&name).unwrap();
     let signature = types::trust::Signature::default();
@@ -203,7 +210,8 @@ fn exact_archives_keep_digests_and_signatures() {
 
 #[test]
 fn copies_get_the_tag_of_a_task_only_once() {
-    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let remote = Remote::new();
+    let fixture = Fixture::new();
     let name = copy(&remote, &fixture);
     let pinned = format!("web:1@{}", name.digest().unwrap()).parse().unwrap();
     assert!(fixture.store.resolve("web:1").is_err());
@@ -211,7 +219,8 @@ fn copies_get_the_tag_of_a_task_only_once() {
     assert_eq!(fixture.store.resolve("web:1").ok(), fixture.store.find(&name));
 
     let files = Tar::new().file("newer", "program").build();
-    let (tag, changes) = ("web:1".parse().ok(), image::ImportChanges::default());
+    let tag = "web:1".parse().ok();
+    let changes = image::ImportChanges::default();
     let newer = fixture.store.import(&files[..], tag, changes, &mut |_| {}).unwrap();
     fixture.store.tag_copy(&pinned).unwrap();
     assert_eq!(fixture.store.resolve("web:1").unwrap(), newer);
@@ -219,7 +228,8 @@ fn copies_get_the_tag_of_a_task_only_once() {
 
 #[test]
 fn kept_images_are_known_after_a_restart() {
-    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let remote = Remote::new();
+    let fixture = Fixture::new();
     let digest = Digest::of(&remote.documents.manifests[0]);
     fixture.store.keep(&BTreeSet::from([digest])).unwrap();
     let name = copy(&remote, &fixture);

@@ -29,7 +29,7 @@ impl Image {
 
     /// Adds the image to a layout, with layers in this order, and returns its descriptor.
     fn add_to(&self, layout: &mut Layout, is_reversed: bool) -> Value {
-        let mut layers: Vec<_> = { self.layers.iter() }.map(|it| ("", it.clone())).collect();
+        let mut layers: Vec<_> = { self.layers.iter() }.map(|layer| ("", layer.clone())).collect();
         if is_reversed {
             layers.reverse();
         }
@@ -90,14 +90,16 @@ fn files_only(
 /// Loads an archive, and returns its images as `NAMES FILES`.
 fn load(what: &str, archive: &[u8]) -> Vec<String> {
     let fixture = Fixture::new();
-    let loaded = fixture.load(archive);
-    let loaded = loaded.unwrap_or_else(|error| panic!("{what}: {}", chain(&error)));
+    let loaded = fixture.load(archive).unwrap_or_else(|error| panic!("{what}: {}", chain(&error)));
     let line = |image: &image::Loaded| {
         let names: Vec<_> = image.names.iter().map(ToString::to_string).collect();
         let layers = fixture.store.layers(&image.id).unwrap();
-        let files = layers.iter().rev().flat_map(|dir| std::fs::read_dir(dir).unwrap());
-        let files: Vec<_> =
-            files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
+        let files: Vec<_> = layers
+            .iter()
+            .rev()
+            .flat_map(|dir| std::fs::read_dir(dir).unwrap())
+            .map(|file| file.unwrap().file_name().into_string().unwrap())
+            .collect();
         format!("{} {}", names.join(","), files.join(","))
     };
     loaded.iter().map(line).collect()
@@ -105,7 +107,8 @@ fn load(what: &str, archive: &[u8]) -> Vec<String> {
 
 #[test]
 fn docker_archives_load_completely() {
-    let (web, db) = (image(&["a", "b", "c"]), image(&["d"]));
+    let web = image(&["a", "b", "c"]);
+    let db = image(&["d"]);
     let both = |first: Value, second: Value| [(&web, first), (&db, second)];
     let unnamed = || both(Value::Null, Value::Null);
 
@@ -158,7 +161,8 @@ fn archives_of_other_tools_load() {
     let archive = files_only(&named("ko.local/web:1"), config, layer, gzip);
     assert_eq!(load("ko", &archive), ["ko.local/web:1 a,b"]);
 
-    let (config, layer) = (|hex: &str| format!("{hex}.json"), |hex: &str| format!("{hex}.tar"));
+    let config = |hex: &str| format!("{hex}.json");
+    let layer = |hex: &str| format!("{hex}.tar");
     let archive = files_only(&named("localhost/web:1"), config, layer, plain);
     assert_eq!(load("podman", &archive), ["localhost/web:1 a,b"]);
     let archive = files_only(&[(&web, json!([]))], config, layer, plain);
@@ -200,7 +204,8 @@ fn skipped(archive: &[u8]) -> Vec<String> {
 
 #[test]
 fn images_of_other_platforms_are_skipped_with_a_warning() {
-    let (web, mut db) = (image(&["a"]), image(&["d"]));
+    let web = image(&["a"]);
+    let mut db = image(&["d"]);
     db.config["architecture"] = json!("mips");
     let mut layout = Layout::default();
     let listed = db.add_to(&mut layout, false);
@@ -218,7 +223,8 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     assert_eq!(skipped(&docker_25(&images, layout)), [id]);
 
     let mut layout = Layout::default();
-    let (usable, listed) = (web.add_to(&mut layout, false), db.add_to(&mut layout, false));
+    let usable = web.add_to(&mut layout, false);
+    let listed = db.add_to(&mut layout, false);
     layout.index.extend([usable, listed.clone()]);
     let digest = listed["digest"].as_str().unwrap();
     assert_eq!(skipped(&layout.build()), [digest]);

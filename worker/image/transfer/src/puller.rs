@@ -123,12 +123,12 @@ impl ImagePuller {
 
     /// Selects the images that the node can remove to make room for a task.
     pub async fn removable(&self, task: TaskId, images: Vec<ImageSummary>) -> Vec<ImageId> {
-        let sources = self.shared.sources.borrow().clone();
-        let Some(sources) = sources.filter(|_| !images.is_empty()) else {
+        let Some(sources) = self.shared.sources.borrow().clone().filter(|_| !images.is_empty())
+        else {
             return vec![];
         };
-        let described = images.iter().take(NODE_IMAGES_MAX).map(node_image);
-        let described: Vec<NodeImage> = described.collect();
+        let described: Vec<NodeImage> =
+            images.iter().take(NODE_IMAGES_MAX).map(node_image).collect();
         let positions = sources.removable(task, &described).await.into_iter();
         positions.filter_map(|position| Some(images.get(position)?.id)).collect()
     }
@@ -157,9 +157,10 @@ impl ImagePuller {
                     error = %executor::Error::fatal(&error),
                     "failed to look for a newer image, using the one on this node"
                 );
-                let unavailable = match error.is_of_registry() {
-                    true => name.domain().to_owned(),
-                    false => name.canonical(),
+                let unavailable = if error.is_of_registry() {
+                    name.domain().to_owned()
+                } else {
+                    name.canonical()
                 };
                 self.shared.unavailable().insert(unavailable, Instant::now());
                 Ok(())
@@ -280,15 +281,15 @@ impl ImagePuller {
         let (Some(image), Some(peers)) = (digest, &self.shared.peers) else {
             return Err(failed("the image has no digest".to_owned()));
         };
-        let channel = peers.dial(node, addr).await;
-        let channel = channel.map_err(|error| {
+        let channel = peers.dial(node, addr).await.map_err(|error| {
             let error: Box<dyn std::error::Error> = error;
             failed(executor::Error::fatal(&*error).to_string())
         })?;
         let peer = Box::new(Peer::new(channel));
-        let documents = tokio::time::timeout(PROGRESS_TIMEOUT, peer.documents(image)).await;
-        let documents = documents.unwrap_or_else(|_| Err(stalled()));
-        let documents = documents.map_err(|status| failed(status.message().to_owned()))?;
+        let documents = tokio::time::timeout(PROGRESS_TIMEOUT, peer.documents(image))
+            .await
+            .unwrap_or_else(|_| Err(stalled()))
+            .map_err(|status| failed(status.message().to_owned()))?;
         let origin = Origin::Node { node, peer, image };
         self.receive(name, documents, &origin, Arc::new(|_| {})).await
     }
@@ -303,7 +304,8 @@ impl ImagePuller {
     ) -> Result<ImageId, PullError> {
         let invalid = |source| PullError::Image { name: name.clone(), source };
         let config = Digest::of(&documents.config);
-        let (images, tag) = (self.shared.images.clone(), name.clone());
+        let images = self.shared.images.clone();
+        let tag = name.clone();
         let pull = blocking(move || images.pull(documents, Some(&tag))).await;
         let pull = Arc::new(pull.map_err(invalid)?);
         let receiving = stream::iter(pull.missing().into_iter().map(Ok));
@@ -358,8 +360,7 @@ impl ImagePuller {
 impl Shared {
     /// Images and registries that were unavailable recently.
     fn unavailable(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        let unavailable = self.unavailable.lock();
-        let mut unavailable = unavailable.unwrap_or_else(PoisonError::into_inner);
+        let mut unavailable = self.unavailable.lock().unwrap_or_else(PoisonError::into_inner);
         unavailable.retain(|_, since| since.elapsed() < LOOKUP_PAUSE);
         unavailable
     }
@@ -390,7 +391,8 @@ async fn store_layer(
     progress: OnProgress,
 ) -> Result<(), PullError> {
     let from_registry = matches!(archive, Archive::Registry(_));
-    let (pull, layer) = (pull.clone(), layer.clone());
+    let pull = pull.clone();
+    let layer = layer.clone();
     let receive =
         move |reader| pull.receive(&layer, from_registry, reader, &mut |step| progress(step));
     store_with(name, archive, receive).await
@@ -461,9 +463,10 @@ impl Origin<'_> {
             }
             Self::Node { node, peer, image } => {
                 let stream = peer.layer(*image, layer.diff_id);
-                let stream = tokio::time::timeout(PROGRESS_TIMEOUT, stream).await;
-                let stream = stream.unwrap_or_else(|_| Err(stalled()));
-                let stream = stream.map_err(|status| of_node(*node, &status))?;
+                let stream = tokio::time::timeout(PROGRESS_TIMEOUT, stream)
+                    .await
+                    .unwrap_or_else(|_| Err(stalled()))
+                    .map_err(|status| of_node(*node, &status))?;
                 Ok(Archive::Node(*node, Box::new(stream)))
             }
         }
@@ -499,8 +502,8 @@ impl Archive {
     /// Like [`Self::chunk`], but fails if the source is too slow.
     async fn timely_chunk(&mut self, window: &mut Window) -> Result<Option<Bytes>, PullError> {
         let end = window.start + PROGRESS_TIMEOUT;
-        let chunk = tokio::time::timeout_at(end, self.chunk()).await;
-        let chunk = chunk.map_err(|_| PullError::Stalled)??;
+        let chunk =
+            tokio::time::timeout_at(end, self.chunk()).await.map_err(|_| PullError::Stalled)??;
         if let Some(chunk) = &chunk {
             window.receive(chunk, Instant::now());
         }

@@ -58,7 +58,8 @@ impl RegistrySignatures<'_> {
     }
 
     async fn add_bundle(&self, new: &Verified, bundle: &[u8]) -> Result<(), Error> {
-        let (client, credentials) = (self.client, self.credentials);
+        let client = self.client;
+        let credentials = self.credentials;
         let layers = self.referring_layers(new.digest).await?;
         let keys = std::slice::from_ref(&new.key);
         if verify(&[new.digest], &self.read(&layers).await?, keys).is_ok() {
@@ -78,8 +79,9 @@ impl RegistrySignatures<'_> {
             "layers": [describe(BUNDLE_V3, bundle)],
             "subject": subject,
             "annotations": annotations,
-        });
-        let manifest = manifest.to_string().into_bytes();
+        })
+        .to_string()
+        .into_bytes();
         client.upload_document(&image, EMPTY.1, credentials).await?;
         client.upload_document(&image, bundle, credentials).await?;
         let name = self.by_digest(Digest::of(&manifest));
@@ -100,12 +102,14 @@ impl RegistrySignatures<'_> {
         let mut manifests = old["manifests"].as_array().cloned().unwrap_or_default();
         manifests.push(entry);
         let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
-        let (name, index) = (self.tag(image, ""), index.to_string());
+        let name = self.tag(image, "");
+        let index = index.to_string();
         self.client.put_manifest(&name, OCI_INDEX, index.as_bytes(), self.credentials).await
     }
 
     async fn add_tagged(&self, new: &Verified) -> Result<(), Error> {
-        let (client, credentials) = (self.client, self.credentials);
+        let client = self.client;
+        let credentials = self.credentials;
         let mut layers = self.tagged_layers(new.digest).await?;
         let keys = std::slice::from_ref(&new.key);
         if verify(&[new.digest], &self.read(&layers).await?, keys).is_ok() {
@@ -174,9 +178,10 @@ impl RegistrySignatures<'_> {
             let Some(content) = unless_missing(content.await)? else {
                 continue;
             };
-            signatures.extend(match is_bundle {
-                true => signature::from_bundle(&content),
-                false => annotated(layer, content),
+            signatures.extend(if is_bundle {
+                signature::from_bundle(&content)
+            } else {
+                annotated(layer, content)
             });
         }
         Ok(signatures)

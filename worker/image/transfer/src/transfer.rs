@@ -130,8 +130,8 @@ impl ImageTransferService {
         self.permissions.check(node, image).await?;
         let permit = self.requests.acquire(&(node, image)).await;
         let images = self.images.clone();
-        let documents = on_thread(move || images.documents(image, WAIT_MAX)).await;
-        let documents = documents
+        let documents = on_thread(move || images.documents(image, WAIT_MAX))
+            .await
             .map_err(internal)?
             .ok_or_else(|| Status::not_found(format!("this node does not have image {image}")))?;
         Ok((documents, permit))
@@ -160,7 +160,8 @@ impl ImageTransfer for ImageTransferService {
         &self,
         request: Request<GetLayerRequest>,
     ) -> Result<Response<Self::GetLayerStream>, Status> {
-        let (node, image) = (caller(&request)?, digest(&request.get_ref().image_digest)?);
+        let node = caller(&request)?;
+        let image = digest(&request.get_ref().image_digest)?;
         let (documents, permit) = self.documents(node, image).await?;
         let layer = digest(&request.get_ref().diff_id)?;
         if !documents.has_layer(layer) {
@@ -275,7 +276,7 @@ impl Peer {
 
     pub(crate) async fn signatures(&self, image: Digest) -> Result<Vec<Signature>, Status> {
         let signatures = self.image(image).await?.signatures.into_iter().take(SIGNATURES_MAX);
-        Ok(signatures.filter_map(|it| it.try_into().ok()).collect())
+        Ok(signatures.filter_map(|signature| signature.try_into().ok()).collect())
     }
 
     pub(crate) async fn documents(&self, image: Digest) -> Result<Documents, Status> {
@@ -352,7 +353,8 @@ mod tests {
         let image = imported(&images);
         let permissions = ImagePermissions::default();
         let service = ImageTransferService::new(images, permissions.clone());
-        let (node, other) = (NodeId::from_number(1), NodeId::from_number(2));
+        let node = NodeId::from_number(1);
+        let other = NodeId::from_number(2);
         permissions.allow(other, image);
         permissions.allow(node, Digest::of(b"other"));
         let denied = service.get_image(request(node, image)).await;
@@ -387,8 +389,7 @@ mod tests {
             let first = chunks.next().await.unwrap().unwrap();
             assert!(first.chunk.is_empty(), "the layer has not arrived here");
         }
-        let archive = source.open_layer(missing.diff_id, Duration::ZERO);
-        let archive = archive.unwrap().unwrap();
+        let archive = source.open_layer(missing.diff_id, Duration::ZERO).unwrap().unwrap();
         let receiving = on_thread(move || pull.receive(&missing, false, archive, &mut |_| {}));
         let sending = async {
             let mut bytes = 0;
@@ -408,8 +409,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let images = store(&dir);
         let service = ImageTransferService::new(images, ImagePermissions::default());
-        let (node, other) = (NodeId::from_number(1), NodeId::from_number(2));
-        let (image, fast) = (Digest::of(b"image"), Digest::of(b"fast"));
+        let node = NodeId::from_number(1);
+        let other = NodeId::from_number(2);
+        let image = Digest::of(b"image");
+        let fast = Digest::of(b"fast");
         let requests = &service.requests;
         let mut served = Vec::new();
         for _ in 0..REQUESTS_MAX {

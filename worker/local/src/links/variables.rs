@@ -23,8 +23,11 @@ impl Link<'_> {
     pub(super) fn variables(&self, linked: &LocalSpec, image_env: &[String]) -> Vec<String> {
         let mut variables = self.port_variables(&ports(linked));
         variables.push(format!("NAME=/{}/{}", self.owner, self.alias));
-        let env = image_env.iter().chain(&linked.task.container.env);
-        let mut env: BTreeMap<&str, &str> = env.filter_map(|entry| entry.split_once('=')).collect();
+        let mut env: BTreeMap<&str, &str> = image_env
+            .iter()
+            .chain(&linked.task.container.env)
+            .filter_map(|entry| entry.split_once('='))
+            .collect();
         env.retain(|name, _| !["HOME", "PATH"].contains(name));
         variables.extend(env.iter().map(|(name, value)| format!("ENV_{name}={value}")));
         let prefix = self.alias.to_uppercase().replace('-', "_");
@@ -43,7 +46,8 @@ impl Link<'_> {
             ports.chunk_by(|one, next| one.0 == next.0 && one.1.checked_add(1) == Some(next.1))
         {
             for &port in range {
-                let (key, (protocol, number)) = (name(port), port);
+                let key = name(port);
+                let (protocol, number) = port;
                 variables.extend([
                     format!("{key}={}", url(port)),
                     format!("{key}_ADDR={address}"),
@@ -67,9 +71,11 @@ impl Link<'_> {
 
 /// The exposed and published ports of a container, those of TCP first.
 fn ports(spec: &LocalSpec) -> Vec<(Protocol, u16)> {
-    let exposed = spec.exposed_ports.iter().filter_map(|text| exposed_ports(text).ok());
-    let exposed =
-        exposed.flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)));
+    let exposed = spec
+        .exposed_ports
+        .iter()
+        .filter_map(|text| exposed_ports(text).ok())
+        .flat_map(|(protocol, numbers)| numbers.map(move |number| (protocol, number)));
     let ranges = spec.port_ranges.iter().map(|range| &range.port);
     let published = spec.ports.iter().chain(ranges).map(|port| (port.protocol, port.target_port));
     let ports: BTreeSet<(Protocol, u16)> = published.chain(exposed).take(PORTS_MAX).collect();

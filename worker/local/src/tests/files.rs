@@ -36,7 +36,8 @@ impl Node {
         // Clients look at the target first.
         files.container().describe_file(dir.to_owned()).await?;
         let mut archive = tar::Builder::new(Vec::new());
-        let (mut header, text) = (tar::Header::new_gnu(), format!("{dir}\n"));
+        let mut header = tar::Header::new_gnu();
+        let text = format!("{dir}\n");
         header.set_size(text.len() as u64);
         header.set_mode(0o644);
         header.set_uid(0);
@@ -69,7 +70,8 @@ async fn copies_reach_the_mounts_of_new_containers() {
         std::fs::create_dir(&remote).unwrap();
         let requests = node.machine.start_plugin("nas", &remote);
         let mut bind = volume(bound.to_str().unwrap(), "/bind");
-        (bind.kind, bind.bind.create_mountpoint) = (MountKind::Bind, true);
+        bind.kind = MountKind::Bind;
+        bind.bind.create_mountpoint = true;
         let mut of_plugin = volume("remote", "/remote");
         of_plugin.volume.driver_config.name = "nas".to_owned();
         let mounts = [volume("data", "/new/data"), bind, of_plugin];

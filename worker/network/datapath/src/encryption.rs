@@ -77,7 +77,8 @@ impl Encryption {
     pub fn status(&self) -> Option<TunnelStatus> {
         let running = self.running.borrow();
         let Running { tunnel, desired } = running.as_ref()?;
-        let (mut ready, mut unready) = (Vec::new(), Vec::new());
+        let mut ready = Vec::new();
+        let mut unready = Vec::new();
         for (peer, is_ready) in tunnel.peers() {
             if is_ready { &mut ready } else { &mut unready }.push(peer);
         }

@@ -47,8 +47,10 @@ struct Options {
 
 impl Options {
     fn parse(arguments: impl Iterator<Item = OsString>) -> Result<Self> {
-        let (mut socket, mut release) = (None, String::new());
-        let (mut takes_over, mut is_detached) = (false, false);
+        let mut socket = None;
+        let mut release = String::new();
+        let mut takes_over = false;
+        let mut is_detached = false;
         let mut arguments = arguments;
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().context("an option without its value");
@@ -138,13 +140,15 @@ impl Process {
         let state = Rc::new(ProcessState::new(dns::Server::new(seed), options.release.clone()));
         // If two processes start at once, one of them gives up here. A predecessor releases the
         // lock later.
-        let early = match options.takes_over {
-            false => Some(lock(socket)?.context("another process is using the socket")?),
-            true => None,
+        let early = if options.takes_over {
+            None
+        } else {
+            Some(lock(socket)?.context("another process is using the socket")?)
         };
-        let predecessor = match options.takes_over {
-            true => Some(take_over::take_over(socket, &state).await?),
-            false => None,
+        let predecessor = if options.takes_over {
+            Some(take_over::take_over(socket, &state).await?)
+        } else {
+            None
         };
         let bind = || UnixListener::from_std(fd_socket::bind(socket)?);
         let listener =

@@ -51,10 +51,8 @@ impl ArpGuard {
         named: &BTreeSet<String>,
         addresses: &BTreeSet<Ipv4Addr>,
     ) -> Result<Applied> {
-        let rules = match addresses.is_empty() {
-            true => Ruleset::default(),
-            false => rules(prefix, named, addresses),
-        };
+        let rules =
+            if addresses.is_empty() { Ruleset::default() } else { rules(prefix, named, addresses) };
         self.forwarder.replace(rules, Services::new())
     }
 
@@ -67,8 +65,7 @@ impl ArpGuard {
 fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>) -> Ruleset {
     let mut rules = Ruleset::default();
     let table = rules.table(Family::Arp, TABLE);
-    let elements = addresses.iter();
-    let elements = elements.map(|address| (address.octets().to_vec(), Value::Nothing));
+    let elements = addresses.iter().map(|address| (address.octets().to_vec(), Value::Nothing));
     let shape = Shape {
         key: Format { print_as: print_as::ADDRESS_V4, length: 4 },
         value: ValueShape::Nothing,

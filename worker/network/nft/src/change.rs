@@ -224,7 +224,8 @@ pub(crate) fn encode(changes: &[TableChange]) -> Transaction {
 }
 
 fn encode_one(transaction: &mut Transaction, change: &TableChange) {
-    let (family, table) = (change.table.0, change.table.1.as_str());
+    let family = change.table.0;
+    let table = change.table.1.as_str();
     match &change.what {
         Operation::DropTable => transaction.push(Message::RemoveTable, family, |a| {
             a.string(1, table);

@@ -195,8 +195,7 @@ pub(crate) fn forget(
     let probes: Vec<Probe> = found.iter().filter_map(|(_, probe, _)| *probe).collect();
     // Opened first: nothing could find a deleted connection again to notify its remaining end.
     let open = || Prober::open(&probes).map_err(|source| Error::Probe { source });
-    let prober = { !probes.is_empty() }.then(|| socket.inside(open));
-    let prober = prober.transpose()?;
+    let prober = { !probes.is_empty() }.then(|| socket.inside(open)).transpose()?;
     try_all(&found, |(flow, probe, entry)| {
         let family = if flow.called.is_ipv4() { 2 } else { 10 };
         let question = question("deleting a connection", DELETE, family);
@@ -260,7 +259,8 @@ fn flow_in(reader: Reader<'_>) -> Option<Flow> {
     /// `CTA_TUPLE_ORIG`, `CTA_TUPLE_REPLY`
     const ORIGINAL: u16 = 1;
     const REPLY: u16 = 2;
-    let (original, reply) = (reader.nested(ORIGINAL)?, reader.nested(REPLY)?);
+    let original = reader.nested(ORIGINAL)?;
+    let reply = reader.nested(REPLY)?;
     let addresses = original.nested(1)?;
     let ports = original.nested(2)?;
     // Protocols without ports have no port attributes.

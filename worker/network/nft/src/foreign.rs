@@ -61,11 +61,11 @@ fn has_rule_with(socket: &mut Socket, family: Family, table: &str, text: &str) -
     let mut is_found = false;
     let search = |response: Option<Response<'_>>| {
         let rule = response.map_or(&[][..], |response| response.body);
-        is_found |= rule.windows(text.len()).any(|it| it == text.as_bytes());
+        is_found |= rule.windows(text.len()).any(|window| window == text.as_bytes());
         Ok(())
     };
     let rules = question("reading rules", GET_RULE, family.number());
-    dump(socket, rules, |it| _ = it.string(1, table), search)?;
+    dump(socket, rules, |message| _ = message.string(1, table), search)?;
     Ok(is_found)
 }
 

@@ -108,7 +108,8 @@ fn rules(sealed: &EncryptedNetworks) -> Ruleset {
     let networks = sealed.networks.iter();
     let elements = networks.map(|number| (identifier(*number), Value::Nothing));
     table.map(NETWORKS, by_identifier(ValueShape::Nothing), elements.collect());
-    let (mut leaving, mut entering) = (Vec::new(), Vec::new());
+    let mut leaving = Vec::new();
+    let mut entering = Vec::new();
     if let Some(device) = &sealed.device {
         let on = |by| {
             Expressions::default().interface(Register(0), by, Compare::Equal, &device.interface)

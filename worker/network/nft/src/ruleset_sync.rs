@@ -141,7 +141,7 @@ impl RulesetSync {
             let maps = &mut self.base.table(name.0, &name.1).maps;
             for (map, added) in table.maps {
                 change_elements(&name, &map, &Elements::new(), &added.elements, &mut changes);
-                maps.entry(map).and_modify(|it| it.elements.extend(added.elements));
+                maps.entry(map).and_modify(|entry| entry.elements.extend(added.elements));
             }
         }
         self.install(changes, &BTreeMap::new(), Shared::new(), None)
@@ -265,7 +265,8 @@ impl RulesetSync {
     /// Deletes the connections that have lost their other end. After an error, the next change
     /// repeats it.
     fn forget_stale(&mut self) -> Result<usize> {
-        let (services, ended) = (&self.services, &self.ended);
+        let services = &self.services;
+        let ended = &self.ended;
         let suspects: Vec<_> = self
             .unchecked
             .iter()
@@ -277,10 +278,8 @@ impl RulesetSync {
         let mut forgotten = 0;
         if !suspects.is_empty() || !ended.is_empty() {
             let has_udp = suspects.iter().any(|(frontend, ..)| frontend.carries_udp());
-            let search = match has_udp || !ended.is_empty() {
-                true => Search::All,
-                false => Search::Unanswered,
-            };
+            let search =
+                if has_udp || !ended.is_empty() { Search::All } else { Search::Unanswered };
             forgotten = conntrack::forget(&mut self.socket, search, |flow| {
                 let mut suspects = suspects.iter();
                 flow.survivor_of(ended).or_else(|| {
@@ -303,14 +302,16 @@ impl RulesetSync {
 
     /// Compares the kernel with the last applied state.
     pub(crate) fn verify(&mut self) -> Result<Difference> {
-        let (base, services) = (self.base.clone(), self.services.clone());
+        let base = self.base.clone();
+        let services = self.services.clone();
         let changes = self.compare(&base, &services)?;
         Ok(Difference(changes.iter().map(TableChange::to_string).collect()))
     }
 
     /// Restores the last applied state. Returns the differences.
     pub(crate) fn repair(&mut self) -> Result<Difference> {
-        let (base, services) = (self.base.clone(), self.services.clone());
+        let base = self.base.clone();
+        let services = self.services.clone();
         let changes = self.compare(&base, &services)?;
         encode(&changes).commit(&mut self.socket)?;
         self.is_installed = true;
@@ -466,10 +467,12 @@ fn plan_one(
         change_elements(&name, map, &entry(before), &entry(after), changes);
     }
     let guard = |compiled: Option<&Compiled>| compiled.and_then(|c| c.guard.clone());
-    let (before, after) = (guard(before), guard(after));
+    let before = guard(before);
+    let after = guard(after);
     if let Some((chain, _)) = after.as_ref().or(before.as_ref()) {
         let rules = |guard: &Option<(String, Chain)>| guard.as_ref().map(|(_, c)| c.clone());
-        let (before, after) = (rules(&before), rules(&after));
+        let before = rules(&before);
+        let after = rules(&after);
         plan_chain(&name, chain, before.as_ref(), after.as_ref(), changes);
     }
 }

@@ -142,8 +142,9 @@ fn inside<T: Send>(
         work()
     };
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().spawn_scoped(scope, enter_and_work);
-        let thread = thread.map_err(|source| Error::EnterNamespace { source })?;
+        let thread = std::thread::Builder::new()
+            .spawn_scoped(scope, enter_and_work)
+            .map_err(|source| Error::EnterNamespace { source })?;
         thread.join().expect("socket operations do not panic")
     })
 }

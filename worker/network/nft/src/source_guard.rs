@@ -131,7 +131,9 @@ fn check(policy: &PortPolicy) -> Result<()> {
 fn sets(policy: &PortPolicy) -> Ruleset {
     let mut rules = Ruleset::default();
     let table = rules.table(Family::Bridge, TABLE);
-    let (mut ipv4, mut ipv6, mut routers) = (Elements::new(), Elements::new(), Elements::new());
+    let mut ipv4 = Elements::new();
+    let mut ipv6 = Elements::new();
+    let mut routers = Elements::new();
     for Sender { port, mac, address } in &policy.senders {
         let mut key = interface_name(port).to_vec();
         key.extend_from_slice(mac);
@@ -149,8 +151,8 @@ fn sets(policy: &PortPolicy) -> Ruleset {
     table.map(IPV4, shape(&[port, mac, print_as::ADDRESS_V4], 28), ipv4);
     table.map(IPV6, shape(&[port, mac, print_as::ADDRESS_V6], 40), ipv6);
     table.map(ROUTERS, shape(&port_and_mac, 24), routers);
-    let ingress = policy.ingress_ports.iter();
-    let ingress = ingress.map(|name| (interface_name(name).to_vec(), Value::Nothing));
+    let ingress =
+        policy.ingress_ports.iter().map(|name| (interface_name(name).to_vec(), Value::Nothing));
     table.map(INGRESS, shape(&[port], 16), ingress.collect());
     rules
 }

@@ -130,8 +130,7 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
         return redirect(&name, routes.https_port, uri).map(Plan::Respond);
     }
     let forwarded =
-        is_trusted.then(|| headers::source(request.headers(), |hop| routes.trusts(hop)));
-    let forwarded = forwarded.flatten();
+        is_trusted.then(|| headers::source(request.headers(), |hop| routes.trusts(hop))).flatten();
     let visitor = forwarded.and_then(|address| address.to_string().try_into().ok());
     let origin = Origin {
         address: &peer.address_text,
@@ -194,7 +193,8 @@ fn outgoing(
     logins: &Arc<Logins>,
 ) -> Result<Outgoing, Refusal> {
     let (mut head, body) = request.into_parts();
-    let (spec, body) = (&route.spec, Upload::new(body, head.version));
+    let spec = &route.spec;
+    let body = Upload::new(body, head.version);
     let protocol = headers::upgrade(&head.headers).filter(|_| head.version == Version::HTTP_11);
     let awaits_consent = head.version == Version::HTTP_11
         && !body.is_end_stream()

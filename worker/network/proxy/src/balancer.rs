@@ -23,9 +23,11 @@ impl Balancer {
         if let Some(same) = previous.filter(|previous| previous.spec == spec) {
             return Arc::clone(same);
         }
-        let known = previous.into_iter().flat_map(|previous| previous.tasks());
-        let known: HashMap<_, _> =
-            known.map(|task| ((&task.id, task.address.to_bits()), task)).collect();
+        let known: HashMap<_, _> = previous
+            .into_iter()
+            .flat_map(|previous| previous.tasks())
+            .map(|task| ((&task.id, task.address.to_bits()), task))
+            .collect();
         let mut sides = [Vec::new(), Vec::new()];
         for backend in &spec.tasks {
             let task = match known.get(&(&backend.task, backend.address)) {
@@ -143,7 +145,8 @@ mod tests {
 
     #[test]
     fn new_task_takes_only_its_share_of_sources() {
-        let (before, after) = (balancer(3, true), balancer(4, true));
+        let before = balancer(3, true);
+        let after = balancer(4, true);
         let moved: Vec<_> =
             selections(&before).zip(selections(&after)).filter(|(old, new)| old != new).collect();
         assert!((200..300).contains(&moved.len()) && moved.iter().all(|(_, new)| new == "3"));

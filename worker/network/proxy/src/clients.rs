@@ -46,7 +46,8 @@ impl Clients {
             list.remove_longest_idle(now)?.close();
         }
         list.last_id += 1;
-        let (id, client) = (list.last_id, Arc::new(Client::new(now)));
+        let id = list.last_id;
+        let client = Arc::new(Client::new(now));
         list.open.insert(id, Arc::clone(&client));
         Some(Admission { client, clients: self, id })
     }
@@ -96,7 +97,8 @@ mod tests {
 
     #[tokio::test]
     async fn longest_idle_connection_makes_room() {
-        let (clients, start) = (Clients::new(3), Instant::now());
+        let clients = Clients::new(3);
+        let start = Instant::now();
         let admit = |second| clients.admit(start + Duration::from_secs(second));
         let [busy, old, young] = [0, 1, 2].map(|second| admit(second).unwrap());
         let mut tasks = tokio::task::JoinSet::<()>::new();

@@ -70,7 +70,8 @@ pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Op
             state.warn(format_args!("too many busy connections"));
             continue;
         };
-        let (client, address) = (Arc::clone(&admission.client), peer.ip().to_canonical());
+        let client = Arc::clone(&admission.client);
+        let address = peer.ip().to_canonical();
         let task = state.tracker.spawn(serve(state, stream, address, tls.clone(), admission));
         client.abort.get_or_init(|| task.abort_handle());
     }

@@ -147,7 +147,8 @@ impl Forward {
             task.set_silent();
         }
         if refusal.status().is_server_error() {
-            let (route, reason) = (&self.route, failure::chain(failure));
+            let route = &self.route;
+            let reason = failure::chain(failure);
             self.state.warn(format_args!(
                 "route {}: task {} of {}, port {}: {reason}",
                 route.name(),

@@ -14,7 +14,8 @@ const ID: u32 = 65_087;
 pub(crate) fn give_up() -> Result<()> {
     if geteuid().is_root() {
         // A user namespace can forbid changing the groups, and may have no user but root.
-        let (uid, gid) = (Uid::from_raw(ID), Gid::from_raw(ID));
+        let uid = Uid::from_raw(ID);
+        let gid = Gid::from_raw(ID);
         tolerate(Errno::PERM, set_thread_groups(&[]))?;
         tolerate(Errno::INVAL, set_thread_res_gid(gid, gid, gid))?;
         tolerate(Errno::INVAL, set_thread_res_uid(uid, uid, uid))?;

@@ -90,7 +90,8 @@ async fn sweep(state: &State) {
     let mut retired_at = None;
     loop {
         sleep(SWEEP_INTERVAL).await;
-        let (now, is_retired) = (Instant::now(), state.is_retired.load(Relaxed));
+        let now = Instant::now();
+        let is_retired = state.is_retired.load(Relaxed);
         state.clients.sweep(now, is_retired, state.is_stale.load(Relaxed));
         state.routes.load().tasks().for_each(|task| task.sweep(now));
         if is_retired

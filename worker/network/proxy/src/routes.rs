@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn normalizing_an_accepted_path_never_changes_its_route() {
-        let (routes, mut random) = (routes(), StdRng::seed_from_u64(1));
+        let routes = routes();
+        let mut random = StdRng::seed_from_u64(1);
         let pieces = ["/", "/", "api", "v1", ".", "%2e", "%2f", "\\", "%61pi"];
         let steps =
             [("%2e", "."), ("%2f", "/"), ("\\", "/"), ("//", "/"), ("/./", "/"), ("%61", "a")];

@@ -61,7 +61,8 @@ impl State {
 
     /// Keeps an error for the daemon, which escapes and logs it.
     pub(crate) fn warn(&self, text: fmt::Arguments<'_>) {
-        let (mut warnings, now) = (lock(&self.warnings), Instant::now());
+        let mut warnings = lock(&self.warnings);
+        let now = Instant::now();
         if warnings.period_end < Some(now) {
             warnings.period_end = Some(now + WARNING_PERIOD);
             warnings.count = warnings.texts.len();

@@ -77,10 +77,7 @@ impl PeerPath {
 fn mtu(own: IpAddr, address: IpAddr) -> Option<u32> {
     let socket = UdpSocket::bind((own, 0)).ok()?;
     socket.connect((address, GOSSIP_PORT)).ok()?;
-    let mtu = match own.is_ipv4() {
-        true => sockopt::ip_mtu(&socket),
-        false => sockopt::ipv6_mtu(&socket),
-    };
+    let mtu = if own.is_ipv4() { sockopt::ip_mtu(&socket) } else { sockopt::ipv6_mtu(&socket) };
     mtu.ok()
 }
 
@@ -269,10 +266,7 @@ fn raw_socket(family: AddressFamily) -> std::io::Result<OwnedFd> {
 
 /// Sender, port and size of a probe. Raw sockets return the IP header only for IPv4.
 fn parse(packet: &[u8], is_v4: bool) -> Option<(NodeId, u16, u32)> {
-    let header = match is_v4 {
-        true => usize::from(packet.first()? & 0xf) * 4,
-        false => 0,
-    };
+    let header = if is_v4 { usize::from(packet.first()? & 0xf) * 4 } else { 0 };
     let udp = packet.get(header..)?;
     let port = u16::from_be_bytes(udp.get(2..4)?.try_into().ok()?);
     let payload = udp.get(UDP_HEADER_BYTES..)?;

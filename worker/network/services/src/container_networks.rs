@@ -284,19 +284,18 @@ fn link_local(ip: &IpAddr) -> Result<IpNet> {
 fn check_name(name: &str) -> Result<()> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len())
         && !name.chars().any(|c| c.is_whitespace() || c.is_control());
-    match is_valid {
-        true => Ok(()),
-        false => invalid(format!("{name:?} is not a valid name of a container")),
-    }
+    if is_valid { Ok(()) } else { invalid(format!("{name:?} is not a valid name of a container")) }
 }
 
 /// Parses the address of a single interface, such as `02:42:ac:11:00:02`.
 fn mac(text: &str) -> Result<Mac> {
-    let bytes = text.split([':', '-']).map(|byte| match byte.len() {
-        2 => u8::from_str_radix(byte, 16).ok(),
-        _ => None,
-    });
-    let bytes: Option<Vec<u8>> = bytes.collect();
+    let bytes: Option<Vec<u8>> = text
+        .split([':', '-'])
+        .map(|byte| match byte.len() {
+            2 => u8::from_str_radix(byte, 16).ok(),
+            _ => None,
+        })
+        .collect();
     let mac = bytes.and_then(|bytes| Mac::try_from(bytes).ok());
     // The lowest bit marks addresses of groups.
     match mac.filter(|mac| mac[0] & 1 == 0 && *mac != [0; 6]) {
@@ -345,9 +344,8 @@ fn ports(spec: &LocalSpec, image_ports: &[String]) -> Result<Vec<PublishedPort>>
     }
     if spec.publish_all {
         let ranges = spec.port_ranges.iter().map(|range| &range.port);
-        let known = ports.iter().chain(ranges);
-        let known = known.map(|it| (it.protocol, it.target_port));
-        let mut known: BTreeSet<_> = known.collect();
+        let mut known: BTreeSet<_> =
+            ports.iter().chain(ranges).map(|port| (port.protocol, port.target_port)).collect();
         for text in spec.exposed_ports.iter().chain(image_ports) {
             let (protocol, numbers) = exposed_ports(text)?;
             let new = numbers.filter(|number| known.insert((protocol, *number)));
@@ -359,12 +357,13 @@ fn ports(spec: &LocalSpec, image_ports: &[String]) -> Result<Vec<PublishedPort>>
             }));
         }
     }
-    match ports.len() + spec.port_ranges.len() > PORTS_MAX {
-        true => invalid(format!(
+    if ports.len() + spec.port_ranges.len() > PORTS_MAX {
+        invalid(format!(
             "{} published ports exceed the limit of {PORTS_MAX}: use --network host",
             ports.len()
-        )),
-        false => Ok(ports),
+        ))
+    } else {
+        Ok(ports)
     }
 }
 

@@ -47,10 +47,8 @@ impl Gossip {
         let (lost, dead_peers) = watch::channel(None);
         let peers = datapath.peers();
         tasks.spawn_endless("gossip", async move {
-            let (sender, publisher) = (
-                send_configuration(&datapath, desired, &lost),
-                publish_dead_peers(&datapath, &lost, on_change),
-            );
+            let sender = send_configuration(&datapath, desired, &lost);
+            let publisher = publish_dead_peers(&datapath, &lost, on_change);
             tokio::join!(sender, publisher);
         });
         Self { wanted, lost: dead_peers, peers }
@@ -102,8 +100,10 @@ pub(crate) fn wanted(
         let mut like = of.iter().filter(|one| one.is_ipv4() == own.is_ipv4());
         like.next().copied()
     };
-    let peers = endpoints.peers.values().filter(|peer| peer.node != node);
-    let peers: Vec<Peer> = peers
+    let peers: Vec<Peer> = endpoints
+        .peers
+        .values()
+        .filter(|peer| peer.node != node)
         .filter_map(|peer| {
             let address = SocketAddr::new(of_family(&peer.data_path)?, GOSSIP_PORT);
             Some(Peer { node: peer.node, address })

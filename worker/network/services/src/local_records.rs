@@ -85,7 +85,7 @@ fn names(
 ) -> Vec<String> {
     let requested = container.endpoints.iter();
     let here =
-        requested.filter(|one| find(networks, &one.network).is_ok_and(|it| it.id == network));
+        requested.filter(|one| find(networks, &one.network).is_ok_and(|found| found.id == network));
     let aliases = here.flat_map(|one| &one.aliases);
     container.names.iter().chain(aliases).cloned().collect()
 }

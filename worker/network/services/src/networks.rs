@@ -123,7 +123,8 @@ impl Networks {
             firewall,
             ..network::Options::new(state_dir)
         })?;
-        let (stopping, ended) = (tasks.stopping(), network.ended());
+        let stopping = tasks.stopping();
+        let ended = network.ended();
         tasks.spawn("network", async move {
             let ended = stopping.run_until_cancelled(ended).await;
             ended.unwrap_or(Ok(()))
@@ -139,7 +140,8 @@ impl Networks {
                 connecting.await;
                 Ok(())
             });
-            let (handle, known) = (network.clone(), Arc::clone(&known));
+            let handle = network.clone();
+            let known = Arc::clone(&known);
             let on_change = move |lost| {
                 let mut known = lock(&known);
                 known.lost = lost;
@@ -295,7 +297,8 @@ impl Networks {
 
     /// Name of a network that this node uses.
     pub fn name(&self, id: NetworkId) -> Option<String> {
-        let (own, cluster) = (self.network.networks(), self.endpoints());
+        let own = self.network.networks();
+        let cluster = self.endpoints();
         let network = own.get(&id).or_else(|| cluster.networks.get(&id));
         match id {
             DEFAULT_BRIDGE => Some("bridge".to_owned()),
@@ -317,9 +320,10 @@ impl Networks {
     }
 
     fn named_addresses(&self, interface: &Interface) -> Vec<IpAddr> {
-        let (own, cluster) = (self.network.networks(), self.endpoints());
-        let network = interface.network;
-        let network = network.and_then(|id| own.get(&id).or_else(|| cluster.networks.get(&id)));
+        let own = self.network.networks();
+        let cluster = self.endpoints();
+        let network =
+            interface.network.and_then(|id| own.get(&id).or_else(|| cluster.networks.get(&id)));
         // A network of the swarm with `config-from` has the address families of its source.
         let has_ipv6 = network.is_some_and(|network| {
             network.spec.ipv6
@@ -346,7 +350,7 @@ impl NodeNetworks for Networks {
         let mut known = self.known();
         known.described_subnets.clone_from(&machine_subnets);
         known.described_proxy_problem =
-            self.routes().map(|it| it.problem.borrow().clone()).unwrap_or_default();
+            self.routes().map(|routes| routes.problem.borrow().clone()).unwrap_or_default();
         NodeNetwork {
             proxy_problem: known.described_proxy_problem.clone(),
             data_path: known.data_path.clone(),
@@ -366,7 +370,13 @@ impl NodeNetworks for Networks {
         };
         let problem = self.known().described_proxy_problem.clone();
         let proxy = async {
-            self.routes()?.problem.clone().wait_for(|it| *it != problem).await.ok().map(drop)
+            self.routes()?
+                .problem
+                .clone()
+                .wait_for(|current| *current != problem)
+                .await
+                .ok()
+                .map(drop)
         };
         tokio::select! {
             () = keys => {}
@@ -458,8 +468,7 @@ impl NodeNetworks for Networks {
 
     async fn check(&self) -> Result<NetworkCheck, Error> {
         let endpoints = self.endpoints();
-        let verified = self.network.verify().await;
-        let verified = verified.map_err(|error| Error::temporary(&error))?;
+        let verified = self.network.verify().await.map_err(|error| Error::temporary(&error))?;
         let found = verified.differences.into_iter().map(|one| NetworkDifference {
             kind: one.kind.to_string(),
             network: one.network,
@@ -536,8 +545,7 @@ fn lock(known: &Mutex<ReceivedState>) -> MutexGuard<'_, ReceivedState> {
 pub fn attachments(task: &Task) -> Vec<NetworkAttachment> {
     let mut attachments = task.attachments.clone();
     let bridge = [NetworkTarget::Bridge, NetworkTarget::Id(DEFAULT_BRIDGE)];
-    let mut requested = task.spec.networks.iter();
-    let requested = requested.find(|one| bridge.contains(&one.target));
+    let requested = task.spec.networks.iter().find(|one| bridge.contains(&one.target));
     let is_attached = attachments.iter().any(|one| one.network == DEFAULT_BRIDGE);
     if let (Some(requested), false) = (requested, is_attached) {
         attachments.push(default_bridge(requested.aliases.clone()));

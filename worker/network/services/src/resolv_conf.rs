@@ -56,7 +56,8 @@ mod tests {
     #[test]
     fn containers_reach_the_servers_of_a_node_with_its_own_resolver() {
         let conf = |text: &str| ResolvConf::parse(text);
-        let (own, public) = ("nameserver 127.0.0.1\n", "nameserver 9.9.9.9\n");
+        let own = "nameserver 127.0.0.1\n";
+        let public = "nameserver 9.9.9.9\n";
         for (node, upstream, expected) in [
             (format!("{own}{public}"), "", "9.9.9.9"),
             (own.to_owned(), public, "9.9.9.9"),

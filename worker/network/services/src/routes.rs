@@ -42,7 +42,8 @@ impl Routes {
             supervising.await;
             Ok(())
         });
-        let (table, keys) = (watch::Sender::default(), watch::Sender::default());
+        let table = watch::Sender::default();
+        let keys = watch::Sender::default();
         let sender = Sender {
             proxy: proxy.clone(),
             table: table.subscribe(),
@@ -51,7 +52,8 @@ impl Routes {
             applied: watch::Sender::default(),
             problem: watch::Sender::default(),
         };
-        let (applied, problem) = (sender.applied.subscribe(), sender.problem.subscribe());
+        let applied = sender.applied.subscribe();
+        let problem = sender.problem.subscribe();
         tasks.spawn_endless("routes", sender.run());
         Self { proxy, table, applied, keys, problem }
     }
@@ -113,7 +115,8 @@ struct Sender {
 
 impl Sender {
     async fn run(mut self) {
-        let (mut sent, mut trouble) = (None, (vec![], String::new()));
+        let mut sent = None;
+        let mut trouble = (vec![], String::new());
         let mut check = tokio::time::interval(CHECK_PERIOD);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -157,7 +160,7 @@ fn describe(taken_ports: &[u32], error: String) -> String {
         let program = u16::try_from(*port).ok().and_then(network::program_on_tcp_port);
         format!("port {port}/tcp is in use by {}", program.as_deref().unwrap_or("another program"))
     });
-    taken.chain(Some(error).filter(|it| !it.is_empty())).collect::<Vec<_>>().join("; ")
+    taken.chain(Some(error).filter(|error| !error.is_empty())).collect::<Vec<_>>().join("; ")
 }
 
 fn keys(keys: &RouteKeys) -> Keys {
@@ -183,13 +186,17 @@ pub(crate) fn ports(endpoints: &EndpointTable) -> Vec<String> {
 /// `None` if this node needs no proxy.
 fn table(endpoints: &EndpointTable) -> Option<Table> {
     let settings = endpoints.settings.as_ref()?.proxy.as_ref()?;
-    let ingress = endpoints.networks.values().find(|it| it.spec.ingress)?.id;
-    let routed = endpoints.services.values().filter(|it| !it.routing.routes.is_empty());
-    let mut services: BTreeMap<_, _> = routed.map(|it| (it.service, (it, vec![]))).collect();
+    let ingress = endpoints.networks.values().find(|network| network.spec.ingress)?.id;
+    let routed = endpoints.services.values().filter(|service| !service.routing.routes.is_empty());
+    let mut services: BTreeMap<_, _> =
+        routed.map(|entry| (entry.service, (entry, vec![]))).collect();
     for task in endpoints.tasks.values().filter(|task| task.serving) {
-        let attachments = task.attachments.iter().filter(|it| it.network == ingress);
-        let address =
-            attachments.flat_map(|it| &it.addresses).map(|it| it.addr()).find(IpAddr::is_ipv4);
+        let attachments =
+            task.attachments.iter().filter(|attachment| attachment.network == ingress);
+        let address = attachments
+            .flat_map(|attachment| &attachment.addresses)
+            .map(|address| address.addr())
+            .find(IpAddr::is_ipv4);
         if let (Some((_, tasks)), Some(IpAddr::V4(address))) =
             (services.get_mut(&task.service), address)
         {
@@ -206,7 +213,7 @@ fn table(endpoints: &EndpointTable) -> Option<Table> {
         http_port: settings.http_port.into(),
         https_port: settings.https_port.into(),
         trusted_proxies: settings.trusted_proxies.iter().map(ToString::to_string).collect(),
-        services: services.into_values().map(|(it, tasks)| service(it, tasks)).collect(),
+        services: services.into_values().map(|(entry, tasks)| service(entry, tasks)).collect(),
     })
 }
 
@@ -225,10 +232,10 @@ fn route(route: &Route) -> proxy_client::Route {
 
 fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
     let routing = &service.routing;
-    let matches = routing.matches.iter().map(|it| proxy_client::Match {
-        is_cookie: it.is_cookie,
-        name: it.name.clone(),
-        value: it.value.clone(),
+    let matches = routing.matches.iter().map(|rule| proxy_client::Match {
+        is_cookie: rule.is_cookie,
+        name: rule.name.clone(),
+        value: rule.value.clone(),
     });
     RoutedService {
         id: service.service.to_string(),

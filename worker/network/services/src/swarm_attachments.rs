@@ -61,7 +61,8 @@ impl SwarmAttachments {
         &self,
         container: ConnectedContainer,
     ) -> Result<Vec<NetworkAttachment>, Error> {
-        let (id, mut responses) = (container.id, self.responses.subscribe());
+        let id = container.id;
+        let mut responses = self.responses.subscribe();
         self.requested.send_modify(|requested| {
             requested.insert(id, container.clone());
         });
@@ -104,10 +105,12 @@ impl SwarmAttachments {
         for response in attached {
             let container = containers.as_ref().and_then(|all| all.get(&response.id));
             // The container may have changed in the meantime.
-            let container = container.filter(|it| requested.get(&it.id) == Some(*it));
+            let container =
+                container.filter(|container| requested.get(&container.id) == Some(*container));
             let Some(container) = container else { continue };
             if !response.problem.is_empty() {
-                let (container, problem) = (&container.name, &response.problem);
+                let container = &container.name;
+                let problem = &response.problem;
                 tracing::warn!(container, problem, "failed to attach a container to the swarm");
             }
             received.insert(response.id, (container.clone(), response));

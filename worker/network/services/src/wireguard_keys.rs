@@ -152,11 +152,12 @@ impl WireguardKeyFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             read => read.map(Zeroizing::new),
         };
-        let stored = text.and_then(|text| Ok(serde_json::from_slice::<Stored>(&text)?));
-        let stored = stored.inspect_err(|error| {
-            let path = self.0.display();
-            tracing::warn!(%path, %error, "failed to read WireGuard keys, generating new keys");
-        });
+        let stored = text
+            .and_then(|text| Ok(serde_json::from_slice::<Stored>(&text)?))
+            .inspect_err(|error| {
+                let path = self.0.display();
+                tracing::warn!(%path, %error, "failed to read WireGuard keys, generating new keys");
+            });
         let key = |stored: &StoredKey| {
             Key::new(PrivateKey::from_bytes(&stored.secret), Timestamp(stored.since))
         };

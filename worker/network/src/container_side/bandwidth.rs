@@ -116,10 +116,13 @@ fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::R
     socket.execute(&[Request { message, flags: 0 }])?;
 
     let mut all = TcU32Selector::default();
-    (all.flags, all.nkeys, all.keys) = (TcU32SelectorFlags::Terminal, 1, vec![TcU32Key::default()]);
+    all.flags = TcU32SelectorFlags::Terminal;
+    all.nkeys = 1;
+    all.keys = vec![TcU32Key::default()];
     let mut mirror = TcMirror::default();
     mirror.generic.action = TcActionType::Stolen;
-    (mirror.eaction, mirror.ifindex) = (TcMirrorActionType::EgressRedir, queue);
+    mirror.eaction = TcMirrorActionType::EgressRedir;
+    mirror.ifindex = queue;
     let mut action = TcAction::default();
     action.attributes = vec![
         TcActionAttribute::Kind(TcActionMirror::KIND.to_owned()),

@@ -61,8 +61,7 @@ pub(crate) fn missing(
 }
 
 fn wanted_routes(interface: &Interface, index: u32) -> Vec<Route> {
-    let on_link = interface.on_link.iter();
-    let on_link = on_link.map(|subnet| (Some(subnet.trunc()), None, index));
+    let on_link = interface.on_link.iter().map(|subnet| (Some(subnet.trunc()), None, index));
     let gateways = interface.gateways.iter();
     let out = gateways.map(|gateway| (None, Some(*gateway), index));
     on_link.chain(out).collect()
@@ -77,7 +76,9 @@ fn routes(socket: &mut Socket) -> io::Result<BTreeSet<Route>> {
         if route.header.table != RouteHeader::RT_TABLE_MAIN {
             continue;
         }
-        let (mut to, mut gateway, mut index) = (None, None, 0);
+        let mut to = None;
+        let mut gateway = None;
+        let mut index = 0;
         for attribute in &route.attributes {
             match attribute {
                 RouteAttribute::Destination(address) => to = ip(address),

@@ -185,7 +185,8 @@ fn encrypted_network_is_connected_after_guard_and_tunnel_exist() {
             .collect();
         // Every segment contains all endpoints, because containers on one subnet send to the
         // others.
-        let (task, node) = (0x42, 0x4e);
+        let task = 0x42;
+        let node = 0x4e;
         let expected = [
             (task, 5, Some(2)),
             (task, 6, Some(3)),
@@ -281,10 +282,12 @@ fn container(number: u128, address: &str) -> Sandbox {
 
 #[test]
 fn additions_complete_the_state_or_are_refused() {
-    let (mut view, encryption) = (view(ingress()), EncryptionState::default());
+    let mut view = view(ingress());
+    let encryption = EncryptionState::default();
     let far = task(9, 2, "10.0.1.9/24", true);
     Arc::make_mut(&mut view.endpoints).tasks.insert(far.task, Arc::new(far));
-    let (first, base) = (container(1, "10.0.1.5/24"), inputs(&view, &encryption));
+    let first = container(1, "10.0.1.5/24");
+    let base = inputs(&view, &encryption);
     for (name, new, only_adds) in [
         ("new address", container(2, "10.0.2.6/24"), true),
         ("address of a local container", container(2, "10.0.1.5/24"), false),

@@ -20,7 +20,9 @@ impl Shares {
         let mut counts: BTreeMap<_, [u64; 2]> = BTreeMap::new();
         let tasks = endpoints.tasks.values();
         for task in tasks.filter(|task| task.serving && share(endpoints, task.service) > 0) {
-            for attachment in task.attachments.iter().filter(|it| !is_lost(task, it.network)) {
+            for attachment in
+                task.attachments.iter().filter(|attachment| !is_lost(task, attachment.network))
+            {
                 let sides = counts.entry((task.service, attachment.network)).or_default();
                 sides[usize::from(task.is_candidate)] += 1;
             }
@@ -31,7 +33,7 @@ impl Shares {
 
     pub(super) fn weight(&self, task: &TaskEndpoint, network: NetworkId) -> u32 {
         let weights = self.0.get(&(task.service, network));
-        weights.map_or(task.weight.into(), |it| it[usize::from(task.is_candidate)])
+        weights.map_or(task.weight.into(), |weights| weights[usize::from(task.is_candidate)])
     }
 }
 
@@ -41,7 +43,7 @@ pub(super) fn may_serve(endpoints: &EndpointTable, task: &TaskEndpoint) -> bool 
 }
 
 fn share(endpoints: &EndpointTable, service: ServiceId) -> u64 {
-    endpoints.services.get(&service).map_or(0, |it| it.candidate_share.into())
+    endpoints.services.get(&service).map_or(0, |service| service.candidate_share.into())
 }
 
 /// The smallest weights that give the share, or else the closest ones that fit into the table of a service.
@@ -76,7 +78,9 @@ mod tests {
 
     #[test]
     fn shares_are_within_one_point_up_to_a_hundred_replicas() {
-        for (stable, share) in (1..=100_u64).flat_map(|count| (1..100).map(move |it| (count, it))) {
+        for (stable, share) in
+            (1..=100_u64).flat_map(|count| (1..100).map(move |percent| (count, percent)))
+        {
             let candidates = (stable * share).div_ceil(100);
             let [old, new] = weights([stable, candidates], share).map(u64::from);
             let thousandths = new * candidates * 1000 / (old * stable + new * candidates);

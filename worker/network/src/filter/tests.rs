@@ -14,7 +14,8 @@ const VIP: &str = "10.0.1.2/24";
 /// A service with a task on each of these nodes, as seen by node 1. Tasks have the number of their
 /// node.
 fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
-    let (network, service) = (NetworkId::from_number(1), ServiceId::from_number(1));
+    let network = NetworkId::from_number(1);
+    let service = ServiceId::from_number(1);
     let task = |(number, serving): &(u128, bool)| {
         let task = TaskEndpoint {
             task: TaskId::from_number(*number),
@@ -61,8 +62,7 @@ fn backends_of(view: NetworkInputs, lost: &[u128]) -> Vec<u8> {
     let balance = BalancerInputs::of(&view);
     let services = &balance.by_network[&NetworkId::from_number(1)];
     let frontend = Frontend::address("10.0.1.2".parse().unwrap());
-    let serving = services[&frontend].backends.iter();
-    let serving = serving.filter(|one| one.weight > 0);
+    let serving = services[&frontend].backends.iter().filter(|one| one.weight > 0);
     let mut nodes: Vec<u8> = serving
         .filter_map(|one| match one.address {
             IpAddr::V4(address) => Some(address.octets()[3] - 10),

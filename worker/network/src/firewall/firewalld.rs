@@ -33,7 +33,7 @@ pub(super) fn admit(
 ) -> io::Result<()> {
     let removed = trusted.difference(interfaces);
     let removals = removed.map(|name| format!("--remove-interface={name}"));
-    let additions = interfaces.iter().map(|it| format!("--add-interface={it}"));
+    let additions = interfaces.iter().map(|interface| format!("--add-interface={interface}"));
     for changes in [additions.collect::<Vec<_>>(), removals.collect()] {
         if changes.is_empty() {
             continue;
@@ -76,7 +76,7 @@ pub(super) fn is_open(zones: &[String], protocol: &str, port: u16) -> bool {
     let rich_rule = format!("port=\"{port}\" protocol=\"{protocol}\"");
     zones.iter().any(|zone| {
         let values = |key| {
-            let line = zone.lines().find_map(|it| it.trim().strip_prefix(key));
+            let line = zone.lines().find_map(|line| line.trim().strip_prefix(key));
             line.unwrap_or_default().split_whitespace()
         };
         // The zone of the containers accepts everything, but not from other machines.

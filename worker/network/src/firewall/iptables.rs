@@ -112,7 +112,7 @@ fn is_closed(rules: &str, chain: &str) -> bool {
 
 /// Whether no packet gets past a rule.
 fn drops_all(rules: &str, rule: &str, depth: usize) -> bool {
-    match rule.strip_prefix("-j ").and_then(|it| it.split(' ').next()) {
+    match rule.strip_prefix("-j ").and_then(|rest| rest.split(' ').next()) {
         Some("DROP" | "REJECT") => true,
         Some(chain) if depth > 0 => rules_of(rules, chain)
             .take_while(|rule| !rule.ends_with("-j RETURN"))
@@ -132,7 +132,7 @@ pub(super) fn firewall(rules: &str) -> Option<Firewall> {
 pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) -> bool {
     rules.lines().any(|line| {
         let words: Vec<&str> = line.split(' ').collect();
-        let value = |option| words.windows(2).find(|it| it[0] == option).map(|it| it[1]);
+        let value = |option| words.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1]);
         let is_input = value("-A").is_some_and(|chain| chain.to_lowercase().contains("input"));
         let accepts = value("-j").is_some_and(|target| target.to_lowercase().ends_with("accept"));
         let matches = match value("--dport").or_else(|| value("--dports")) {
@@ -140,7 +140,7 @@ pub(super) fn is_open(rules: &str, protocol: &str, port: u16, callers: Callers) 
             None if callers == Callers::Visitors => false,
             None => value("-s").is_some() || value("-i").is_some_and(|name| name != "lo"),
         };
-        is_input && accepts && matches && value("-p").is_none_or(|it| it == protocol)
+        is_input && accepts && matches && value("-p").is_none_or(|given| given == protocol)
     })
 }
 

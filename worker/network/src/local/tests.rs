@@ -98,7 +98,8 @@ fn unused_outbound_bridge_gets_another_subnet() {
         subnets.choose(SubnetPurpose::Outbound, node, taken).unwrap();
         subnets.outbound()[0].subnet
     };
-    let (first, second) = (net("172.17.0.0/16"), net("172.18.0.0/16"));
+    let first = net("172.17.0.0/16");
+    let second = net("172.18.0.0/16");
     assert_eq!(choose(true, &[]), first);
     assert_eq!(choose(true, &[first]), first);
     assert_eq!(choose(false, &[first]), second);

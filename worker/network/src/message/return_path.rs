@@ -60,8 +60,9 @@ pub(crate) fn route_replies(
     // A placeholder: the packet filter replaces it with the MAC address of the node.
     let placeholder = types::network::node_mac(0);
     let mut requests = vec![rule, route, add_neighbor(index, gateway, placeholder)];
-    let of_nodes = nft::mesh::NODE_ADDRESSES.into_iter();
-    let of_nodes = of_nodes.filter(|subnet| subnet.address.is_ipv4() == gateway.is_ipv4());
+    let of_nodes = nft::mesh::NODE_ADDRESSES
+        .into_iter()
+        .filter(|subnet| subnet.address.is_ipv4() == gateway.is_ipv4());
     requests.extend(of_nodes.map(|subnet| add_local_route(index, subnet)));
     if replies == ReplyRoute::ThroughNeighbors {
         for (address, node) in nft::mesh::ReplyHook::neighbors(gateway) {

@@ -22,8 +22,10 @@ pub(super) struct Arp {
 impl Arp {
     /// Answers requests for the addresses of bridges only on these bridges.
     pub(super) fn hide(&mut self, desired: &KernelState) {
-        let addresses = desired.addresses.iter().map(|(_, address)| address.addr());
-        let addresses: BTreeSet<Ipv4Addr> = addresses
+        let addresses: BTreeSet<Ipv4Addr> = desired
+            .addresses
+            .iter()
+            .map(|(_, address)| address.addr())
             .filter_map(|address| match address {
                 IpAddr::V4(address) => Some(address),
                 // Neighbor discovery only answers for the addresses of its interface.

@@ -29,7 +29,7 @@ impl Reconciler {
                 Err(error) => response(reply, Err(error)),
             }
         }
-        let records: Vec<_> = waiting.iter().map(|(it, _)| Arc::clone(it)).collect();
+        let records: Vec<_> = waiting.iter().map(|(waiter, _)| Arc::clone(waiter)).collect();
         let refusals = self.add_ports(&records).unwrap_or_else(|| self.advance());
         for (record, reply) in waiting {
             let result = match refused_port(&record.sandbox, &refusals) {
@@ -49,7 +49,8 @@ impl Reconciler {
         request: &NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
         self.take_view();
-        let Some(before) = self.reservations.records.all().get(&task).map(|it| Record::clone(it))
+        let Some(before) =
+            self.reservations.records.all().get(&task).map(|record| Record::clone(record))
         else {
             return Ok(AttachmentChange::Unknown);
         };
@@ -86,8 +87,7 @@ impl Reconciler {
         }
         for interface in &record.sandbox.interfaces {
             if let InterfaceKind::Device { parent, kind, mode } = &interface.base {
-                let network = interface.network.map(|id| self.network_name(id));
-                let network = network.unwrap_or_default();
+                let network = interface.network.map(|id| self.network_name(id)).unwrap_or_default();
                 let inside = (&namespace, self.mtu(interface), network.as_str());
                 self.links.add_on_device(interface, inside, (parent, *kind, mode))?;
             }
@@ -123,7 +123,8 @@ impl Reconciler {
 
 /// Removes the interfaces on devices of the node that a container no longer has.
 fn remove_devices(before: &Record, now: &Record) -> Result<(), Error> {
-    let remains = |one: &Interface| now.sandbox.interfaces.iter().any(|it| it.name == one.name);
+    let remains =
+        |one: &Interface| now.sandbox.interfaces.iter().any(|interface| interface.name == one.name);
     let before = before.sandbox.interfaces.iter();
     let removed: Vec<&Interface> =
         before.filter(|one| one.port().is_none() && !remains(one)).collect();

@@ -229,7 +229,8 @@ impl Filters {
                 return false;
             }
         };
-        let (endpoints, publishers) = (&self.endpoints, &self.publishers);
+        let endpoints = &self.endpoints;
+        let publishers = &self.publishers;
         let is_used = |address: &IpAddr| {
             let mut publishers = publishers.values();
             endpoints.has_address(*address) || publishers.any(|of| of.contains(address))
@@ -304,8 +305,8 @@ impl Filters {
     ) -> Result<ReplyRoute, Error> {
         let balance = self.balance(view);
         let sandbox = &record.sandbox;
-        let balancer = Balancer::open(namespace.as_fd(), seed(sandbox.task.as_str()));
-        let mut balancer = balancer.map_err(Error::filter)?;
+        let mut balancer = Balancer::open(namespace.as_fd(), seed(sandbox.task.as_str()))
+            .map_err(Error::filter)?;
         let replaced = balancer.replace(balance.inside(sandbox));
         replaced.map_err(Error::filter)?;
         let (way_back, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;

@@ -71,7 +71,8 @@ pub(super) fn assign<'a>(
         let holder = |number| held.iter().find(|held| held.conflicts(&port, number));
         let socket = |number| listeners.at(port.protocol, number, port.host_ip);
         if let Some(numbers) = numbers {
-            let (first, last) = (*numbers.start(), *numbers.end());
+            let first = *numbers.start();
+            let last = *numbers.end();
             let is_free = |number: &u16| {
                 let is_held = holder(*number).is_some() || reserved.has(port.protocol, *number);
                 !is_held && socket(*number).is_none()
@@ -186,9 +187,9 @@ mod tests {
         let range = || PortRange { port: port("127.0.0.9", 81), last: 82 };
         let none = ReservedPorts::default();
         let numbers = |requested, ranges| -> Result<Vec<u16>, String> {
-            let ports = assign((requested, ranges), "new", [].into_iter(), &none);
-            let ports = ports.map_err(|error| error.to_string())?;
-            Ok(ports.iter().map(|it| it.published_port).collect())
+            let ports = assign((requested, ranges), "new", [].into_iter(), &none)
+                .map_err(|error| error.to_string())?;
+            Ok(ports.iter().map(|port| port.published_port).collect())
         };
         let one = vec![port("127.0.0.9", 81)];
         assert_eq!(numbers(vec![], vec![range(), range()]), Ok(vec![81, 82]));

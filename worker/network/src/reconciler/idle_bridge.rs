@@ -35,7 +35,8 @@ impl Reconciler {
 
     /// The default bridge without its ports, if no container runs, and it is all that remains of them.
     fn idle_default_bridge(&self) -> Option<KernelState> {
-        let (name, assumed) = (LinkName::bridge(DEFAULT_BRIDGE), self.assumed.as_ref()?);
+        let name = LinkName::bridge(DEFAULT_BRIDGE);
+        let assumed = self.assumed.as_ref()?;
         let bridge = assumed.links.get(&name)?;
         let mut links = assumed.links.iter();
         let is_idle = links.all(|(other, link)| *other == name || link.kind == LinkKind::Veth)

@@ -151,7 +151,7 @@ impl Links {
         let is_limited = payload < self.underlay.overlay_mtu(false, requested_mtu(ingress));
         let mtu = (is_limited && !ingress.spec.encrypted).then_some(payload);
         let index = self.kernel.index(&LinkName::ingress())?;
-        for subnet in ingress.subnets.iter().filter(|it| it.gateway.is_ipv4()) {
+        for subnet in ingress.subnets.iter().filter(|subnet| subnet.gateway.is_ipv4()) {
             let address = IpNet::new(subnet.gateway, subnet.subnet.prefix_len());
             let request = message::set_subnet_mtu(index, address.map_err(io::Error::other)?, mtu);
             self.kernel.execute_one(request)?;
@@ -181,20 +181,19 @@ impl Links {
         let (info, data, driver) = match kind {
             DeviceKind::Macvlan => {
                 let allowed = "bridge, private, vepa, passthru";
-                let mode = macvlan_mode(mode);
-                let mode = mode.ok_or_else(|| unknown_mode("macvlan_mode", allowed))?;
+                let mode =
+                    macvlan_mode(mode).ok_or_else(|| unknown_mode("macvlan_mode", allowed))?;
                 let data = InfoData::MacVlan(vec![InfoMacVlan::Mode(mode)]);
                 (InfoKind::MacVlan, data, "macvlan")
             }
             DeviceKind::Ipvlan => {
-                let mode = ipvlan_mode(mode);
-                let mode = mode.ok_or_else(|| unknown_mode("ipvlan_mode", "l2, l3, l3s"))?;
+                let mode =
+                    ipvlan_mode(mode).ok_or_else(|| unknown_mode("ipvlan_mode", "l2, l3, l3s"))?;
                 let data = InfoData::IpVlan(vec![InfoIpVlan::Mode(mode)]);
                 (InfoKind::IpVlan, data, "ipvlan")
             }
         };
-        let device = self.kernel.index(parent);
-        let device = device.map_err(|_| Error::UnknownParent {
+        let device = self.kernel.index(parent).map_err(|_| Error::UnknownParent {
             network: network.to_owned(),
             parent: parent.to_string(),
         })?;

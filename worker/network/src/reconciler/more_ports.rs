@@ -17,7 +17,8 @@ use crate::state::KernelState;
 impl Reconciler {
     /// Creates the interfaces of new containers, and returns the rejected changes. `None` if they need more.
     pub(super) fn add_ports(&mut self, new: &[Arc<Record>]) -> Option<Vec<FailedChange>> {
-        let (view, assumed) = (self.view.as_ref()?, self.assumed.as_ref()?);
+        let view = self.view.as_ref()?;
+        let assumed = self.assumed.as_ref()?;
         let sandboxes: Vec<&Sandbox> = new.iter().map(|record| &record.sandbox).collect();
         let has_rules = |sandbox: &&Sandbox| {
             let mut interfaces = sandbox.interfaces.iter();
@@ -47,20 +48,21 @@ impl Reconciler {
         let network = new.network.and_then(|id| view.network(id));
         let records = self.reservations.records.all().values();
         let mut others = records.flat_map(|record| &record.sandbox.interfaces);
-        let exists = |one: &Interface| one.port().is_some_and(|it| assumed.links.contains_key(it));
-        !network.is_some_and(|it| it.spec.encrypted)
+        let exists =
+            |one: &Interface| one.port().is_some_and(|port| assumed.links.contains_key(port));
+        !network.is_some_and(|network| network.spec.encrypted)
             && others.any(|other| is_alike(new, other) && exists(other))
     }
 }
 
 /// Whether two ports have the same effect on the bridges, the packet filter and IP forwarding.
 fn is_alike(one: &Interface, other: &Interface) -> bool {
-    let effect = |it: &Interface| match &it.base {
+    let effect = |interface: &Interface| match &interface.base {
         InterfaceKind::Bridge { bridge, is_isolated, .. } => Some((
-            (bridge.clone(), *is_isolated, it.requested_mtu),
-            (it.gateways.is_empty(), it.address(false).is_some()),
+            (bridge.clone(), *is_isolated, interface.requested_mtu),
+            (interface.gateways.is_empty(), interface.address(false).is_some()),
         )),
         InterfaceKind::Device { .. } => None,
     };
-    one.network == other.network && effect(one).is_some_and(|it| Some(it) == effect(other))
+    one.network == other.network && effect(one).is_some_and(|own| Some(own) == effect(other))
 }

@@ -122,22 +122,31 @@ impl Reservations {
 
     /// Subnets that a new network cannot have, and their users.
     fn taken_subnets(&self, view: &NetworkInputs) -> Vec<(IpNet, String)> {
-        let of_machine = self.machine_subnets.iter();
-        let of_machine = of_machine.map(|subnet| (*subnet, "this machine".to_owned()));
+        let of_machine =
+            self.machine_subnets.iter().map(|subnet| (*subnet, "this machine".to_owned()));
         let overlays = view.endpoints.networks.values().flat_map(|network| {
             let user = format!("network {} of the swarm", network.spec.name);
             let subnets = network.subnets.iter();
             subnets.map(move |subnet| (subnet.subnet, user.clone()))
         });
-        let own = self.networks.all().values();
-        let own = own.filter(|network| !network.spec.config_only).flat_map(|network| {
-            let pools = network.spec.pools.iter();
-            pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
-        });
-        let bridge = self.records.subnets.of(DEFAULT_BRIDGE).iter();
-        let bridge = bridge.map(|one| (one.subnet, "network bridge".to_owned()));
-        let others = self.records.subnets.all();
-        let others = others.map(|subnet| (subnet, "another network of this node".to_owned()));
+        let own =
+            self.networks.all().values().filter(|network| !network.spec.config_only).flat_map(
+                |network| {
+                    let pools = network.spec.pools.iter();
+                    pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
+                },
+            );
+        let bridge = self
+            .records
+            .subnets
+            .of(DEFAULT_BRIDGE)
+            .iter()
+            .map(|one| (one.subnet, "network bridge".to_owned()));
+        let others = self
+            .records
+            .subnets
+            .all()
+            .map(|subnet| (subnet, "another network of this node".to_owned()));
         let known = of_machine.chain(overlays).chain(own).chain(bridge);
         known.chain(others).collect()
     }
@@ -234,7 +243,7 @@ mod tests {
                     let id = NetworkId::from_number(number);
                     let pools = reservations.networks.all()[&id].spec.pools.iter();
                     let shown =
-                        pools.map(|it| format!("{} via {}", it.subnet, it.gateway.unwrap()));
+                        pools.map(|pool| format!("{} via {}", pool.subnet, pool.gateway.unwrap()));
                     shown.collect::<Vec<_>>().join(" ")
                 },
             );

@@ -44,8 +44,12 @@ impl Reservations {
 
     /// Records the container of a task before any object is created for it.
     pub(super) fn note_process(&mut self, task: TaskId, pid: u32) -> Result<Record, Error> {
-        let record = self.records.all().get(&task).map(|it| Record::clone(it));
-        let record = record.ok_or(Error::NotReserved(task))?;
+        let record = self
+            .records
+            .all()
+            .get(&task)
+            .map(|record| Record::clone(record))
+            .ok_or(Error::NotReserved(task))?;
         let process = Process::of(pid).ok_or(Error::Gone(task))?;
         if record.process == Some(process) {
             return Ok(record);
@@ -72,11 +76,14 @@ impl Reservations {
             return Ok(record.sandbox.clone());
         }
         let view = view.ok_or(Error::NoView)?;
-        let networks = request.attachments.iter().map(|one| {
-            let network = view.network(one.network);
-            network.map(|network| (network, one)).ok_or(Error::UnknownNetwork(one.network))
-        });
-        let networks = networks.collect::<Result<Vec<_>, _>>()?;
+        let networks = request
+            .attachments
+            .iter()
+            .map(|one| {
+                let network = view.network(one.network);
+                network.map(|network| (network, one)).ok_or(Error::UnknownNetwork(one.network))
+            })
+            .collect::<Result<Vec<_>, _>>()?;
         let publishes = !(request.host_ports.is_empty() && request.port_ranges.is_empty());
         let mut given = Vec::new();
         for (network, _) in &networks {
@@ -154,8 +161,9 @@ impl Reservations {
                 }
             }
             let view = view.ok_or(Error::NoView)?;
-            let network = view.network(attachment.network);
-            let network = network.ok_or(Error::UnknownNetwork(attachment.network))?;
+            let network = view
+                .network(attachment.network)
+                .ok_or(Error::UnknownNetwork(attachment.network))?;
             let chosen = chosen.as_ref();
             let publishes = !sandbox.host_ports.is_empty();
             let local = self.allocate_on(network, view, chosen, publishes)?;
@@ -254,8 +262,7 @@ impl Reservations {
 
     fn choose(&mut self, purpose: SubnetPurpose<'_>, view: &NetworkInputs) -> Result<(), Error> {
         let mut taken = self.machine_subnets.clone();
-        let overlays = view.endpoints.networks.values();
-        let overlays = overlays.flat_map(|network| &network.subnets);
+        let overlays = view.endpoints.networks.values().flat_map(|network| &network.subnets);
         taken.extend(overlays.map(|subnet| subnet.subnet));
         taken.extend(self.networks.subnets());
         let subnets = &mut self.records.subnets;

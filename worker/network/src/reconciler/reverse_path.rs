@@ -93,7 +93,7 @@ impl Firewalld {
 /// The sources of the IPv6 packets on the bridge of a network. Clients of published ports can have
 /// any address.
 fn routes(network: &Network) -> impl Iterator<Item = (LinkName, IpNet)> {
-    let subnets = network.subnets.iter().filter(|it| it.gateway.is_ipv6());
+    let subnets = network.subnets.iter().filter(|subnet| subnet.gateway.is_ipv6());
     subnets.map(|subnet| {
         let sources = if network.spec.ingress { Ipv6Net::default().into() } else { subnet.subnet };
         (bridge_of(network), sources)

@@ -28,7 +28,7 @@ impl Sources {
         if self.policy.senders.is_empty() {
             return false;
         }
-        self.guard.take_if(|it| it.add(&more).is_err());
+        self.guard.take_if(|guard| guard.add(&more).is_err());
         self.policy.senders.extend(more.senders);
         self.policy.ingress_ports.extend(more.ingress_ports);
         self.guard.is_some()

@@ -177,8 +177,8 @@ impl Reconciler {
         let process = record.process.ok_or(Error::Gone(task))?;
         let namespace = namespace::of_process(process.pid).map_err(|_| Error::Gone(task))?;
         let mtus = self.mtus(&record.sandbox);
-        let missing = container_side::missing(&namespace, &record.sandbox, &mtus);
-        let missing = missing.map_err(Error::kernel("read a container's interfaces"))?;
+        let missing = container_side::missing(&namespace, &record.sandbox, &mtus)
+            .map_err(Error::kernel("read a container's interfaces"))?;
         if process.is_alive() { Ok(missing) } else { Err(Error::Gone(task)) }
     }
 
@@ -212,8 +212,8 @@ impl Reconciler {
 
 impl Passed {
     fn verified(self) -> VerifyResult {
-        let refused = self.refused.iter();
-        let refused = refused.map(|FailedChange { change, errno }| format!("{change}: {errno}"));
+        let refused =
+            self.refused.iter().map(|FailedChange { change, errno }| format!("{change}: {errno}"));
         VerifyResult {
             differences: self.differences,
             unrepaired: refused.chain(self.unrepaired).collect(),

@@ -58,7 +58,8 @@ fn applied(changes: &[Vec<WireguardAttribute>]) -> Device {
 
 #[test]
 fn only_the_preferred_key_of_a_node_has_its_address() {
-    let (own, theirs) = (keys(2), keys(2));
+    let own = keys(2);
+    let theirs = keys(2);
     let desired = desired(&own, vec![node(2, &theirs)]);
     let device = applied(&plan(&desired, &Device::default()));
     assert_eq!((device.key, device.port), (Some(own[0].public()), 51820));
@@ -73,7 +74,10 @@ fn only_the_preferred_key_of_a_node_has_its_address() {
 
 #[test]
 fn changes_keep_the_sessions_of_other_peers() {
-    let (own, two, three, four) = (keys(1), keys(2), keys(1), keys(1));
+    let own = keys(1);
+    let two = keys(2);
+    let three = keys(1);
+    let four = keys(1);
     let before = desired(&own, vec![node(2, &two), node(3, &three)]);
     let device = applied(&plan(&before, &Device::default()));
     // Node 2 prefers its other key, node 3 is removed, node 4 is new.

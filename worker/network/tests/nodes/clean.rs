@@ -39,7 +39,8 @@ async fn default_bridge_waits_for_the_next_container() {
     }
     let mut lab = Lab::new(1, "4");
     lab.update_nodes();
-    let (network, node) = (lab.network(0), &lab.nodes[0].namespace);
+    let network = lab.network(0);
+    let node = &lab.nodes[0].namespace;
     // The same container starts again, so its port has the same name.
     let task = types::TaskId::from_number(1);
     let run_and_release = async || {
@@ -61,7 +62,7 @@ async fn default_bridge_waits_for_the_next_container() {
     // A pass can follow at any time.
     for _ in 0..10 {
         let links = run_and_release().await;
-        assert!(links.iter().all(|it| it.starts_with("sw-b")), "{links:?}");
+        assert!(links.iter().all(|link| link.starts_with("sw-b")), "{links:?}");
         kept += links.len();
     }
     assert!(kept > 0);
@@ -106,8 +107,7 @@ async fn containers_keep_their_network_without_daemon() {
     assert!(!node.ip("neighbour show nud permanent").contains("10.0.1.7"));
     // Repeating the request returns the same result.
     let task = lab.containers[one].0;
-    let again = lab.network(0).reserve(task, NetworkRequest::default());
-    let again = again.await.unwrap();
+    let again = lab.network(0).reserve(task, NetworkRequest::default()).await.unwrap();
     // Names are not stored.
     before.name.clear();
     assert_eq!(again, before);

@@ -116,7 +116,8 @@ async fn running_container_gets_new_ingress_address() {
     Arc::make_mut(&mut lab.networks[0]).subnets.insert(0, moved);
     let task = &mut lab.tasks[0];
     task.attachments[0].addresses = vec!["10.1.0.5/24".parse().unwrap()];
-    let (id, attachments) = (task.task, task.attachments.clone());
+    let id = task.task;
+    let attachments = task.attachments.clone();
     lab.update_nodes();
     let adjusted = lab.network(0).adjust(id, request(attachments, vec![]));
     adjusted.await.unwrap();

@@ -80,9 +80,8 @@ async fn connections_are_reset_after_task_exit() {
         ("virtual IP", connect(client, [10, 0, 1, 2].into(), 80)),
         ("own address", connect(client, [10, 0, 1, 5].into(), 80)),
         ("published port", connect(&outside, node, 8080)),
-    ];
-    let writers =
-        writers.map(|(to, stream)| (to, std::thread::spawn(|| write_until_reset(stream))));
+    ]
+    .map(|(to, stream)| (to, std::thread::spawn(|| write_until_reset(stream))));
     called_back.write_all(b"draining").unwrap();
     lab.tasks[0].serving = false;
     lab.update_nodes();
@@ -171,7 +170,8 @@ async fn connections_to_host_mode_ports_are_reset_after_task_exit() {
     let lab = Lab::new(1, "4");
     keep_nat(&lab);
     lab.update_nodes();
-    let (network, task) = (lab.network(0), TaskId::from_number(1));
+    let network = lab.network(0);
+    let task = TaskId::from_number(1);
     let port = PublishedPort {
         published_port: 8080,
         target_port: 80,

@@ -20,9 +20,8 @@ type Chain = (String, String);
 
 fn read_dir(path: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(path).unwrap();
-    let read = |path: std::path::PathBuf| match path.is_dir() {
-        true => read_dir(&path),
-        false => vec![std::fs::read_to_string(path).unwrap()],
+    let read = |path: std::path::PathBuf| {
+        if path.is_dir() { read_dir(&path) } else { vec![std::fs::read_to_string(path).unwrap()] }
     };
     entries.flat_map(|entry| read(entry.unwrap().path())).collect()
 }
@@ -33,7 +32,8 @@ fn code(text: &str) -> Vec<String> {
 
 /// Chains of our tables that filter packets.
 fn chains(ruleset: &str) -> BTreeSet<Chain> {
-    let (mut table, mut chain) = (String::new(), String::new());
+    let mut table = String::new();
+    let mut chain = String::new();
     let mut chains = BTreeSet::new();
     for line in ruleset.lines() {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -142,7 +142,8 @@ async fn containers_do_not_reach_loopback_addresses_of_the_node() {
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
     let (one, _) = lab.run(0, &[(local, "")]).await;
     lab.settle(0).await;
-    let (node, container) = (&lab.nodes[0].namespace, lab.container(one));
+    let node = &lab.nodes[0].namespace;
+    let container = lab.container(one);
     let gateway = container.ip("route show default");
     let gateway = gateway.split_ascii_whitespace().nth(2).unwrap();
     for route in ["local 127.0.0.0/8", "local 127.0.0.1"] {
@@ -153,7 +154,8 @@ async fn containers_do_not_reach_loopback_addresses_of_the_node() {
     assert!(!delivers(container, node, to));
     // Without the daemon's rule, the packet arrives.
     lab.stop(0);
-    let (node, container) = (&lab.nodes[0].namespace, lab.container(one));
+    let node = &lab.nodes[0].namespace;
+    let container = lab.container(one);
     node.run("nft", "delete table ip swarm-mesh");
     eventually("packet without the rule", || delivers(container, node, to).then_some(()));
 }

@@ -68,7 +68,8 @@ fn send(from: &Namespace, source: SocketAddr, to: SocketAddr, bytes: Vec<u8>) {
 
 /// Whether a datagram arrives at a server in another namespace.
 pub(crate) fn delivers(from: &Namespace, server: &Namespace, to: SocketAddr) -> bool {
-    let (socket, payload) = (listen(server, to.port()), payload());
+    let socket = listen(server, to.port());
+    let payload = payload();
     send(from, any(to), to, payload.to_be_bytes().to_vec());
     received(&socket, payload)
 }
@@ -82,7 +83,9 @@ fn vxlan(vni: u32, container: &str, payload: u16) -> Vec<u8> {
     // The source guard only lets members of the network send.
     let from: Ipv4Addr = MEMBER.parse().unwrap();
     let mut header = [0; 20];
-    (header[0], header[8], header[9]) = (0x45, 64, 17);
+    header[0] = 0x45;
+    header[8] = 64;
+    header[9] = 17;
     header[12..16].copy_from_slice(&from.octets());
     header[2..4].copy_from_slice(&(length + 28).to_be_bytes());
     header[16..].copy_from_slice(&to.octets());
@@ -276,8 +279,8 @@ fn advertise_router(container: &Namespace, interface: &str) {
         let flags = SocketFlags::CLOEXEC;
         let family = AddressFamily::INET6;
         let socket =
-            rustix::net::socket_with(family, SocketType::RAW, flags, Some(ipproto::ICMPV6));
-        let socket = socket.unwrap();
+            rustix::net::socket_with(family, SocketType::RAW, flags, Some(ipproto::ICMPV6))
+                .unwrap();
         sockopt::set_ipv6_multicast_hops(&socket, 255).unwrap();
         let advertisement = [134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0];
         let all = std::net::SocketAddrV6::new("ff02::1".parse().unwrap(), 0, 0, index);
@@ -337,12 +340,14 @@ async fn nodes_send_no_multicast_queries_to_containers() {
     let local = lab.add_network(NetworkDriver::Bridge, vec![], |spec| spec.ipv6 = true);
     let (one, sandbox) = lab.run(0, &[(local, "")]).await;
     lab.settle(0).await;
-    let (node, container) = (&lab.nodes[0].namespace, lab.container(one));
+    let node = &lab.nodes[0].namespace;
+    let container = lab.container(one);
     let links = node.ip("-o link show type bridge");
     let bridge = links.split(": ").nth(1).unwrap();
     node.ip(&format!("route add 224.0.0.0/4 dev {bridge}"));
     let IpAddr::V4(own) = sandbox.own_addresses()[0] else { panic!("IPv4 comes first") };
-    let (inner, outer) = (index_of(container, "eth0"), index_of(node, bridge));
+    let inner = index_of(container, "eth0");
+    let outer = index_of(node, bridge);
     for (group, is_queried) in [
         ("224.0.0.250", true),
         ("224.0.0.251", false),
@@ -383,7 +388,8 @@ async fn nodes_do_not_route_for_others() {
     }
     let mut lab = Lab::new(1, "46");
     let node = &lab.nodes[0].namespace;
-    let (outside, behind) = (second_wire(node, 1), second_wire(node, 2));
+    let outside = second_wire(node, 1);
+    let behind = second_wire(node, 2);
     let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |_| {});
     let (container, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
     lab.settle(0).await;

@@ -86,7 +86,7 @@ async fn firewall_is_left_alone_without_integration() {
     node.run("nft", own);
     let is_reported = || {
         let findings = node.inside(forwarding_findings);
-        findings.iter().any(|it| it.problem.contains("inet own out"))
+        findings.iter().any(|finding| finding.problem.contains("inet own out"))
     };
     assert!(is_reported());
     node.run("nft", "add rule inet own out iifname \"sw-*\" accept");

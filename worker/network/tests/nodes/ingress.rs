@@ -25,12 +25,12 @@ const SILENCE: Duration = Duration::from_millis(300);
 /// Two nodes with the server on the first one, and a task of another service on each.
 pub(crate) async fn swarm() -> (Lab, Vec<Sandbox>) {
     let mut lab = Lab::new(2, "46");
-    let subnets = [("10.0.9.0/24", "10.0.9.1"), ("fd09::/64", "fd09::1")];
-    let subnets = subnets.map(|(subnet, gateway)| Subnet {
-        subnet: subnet.parse().unwrap(),
-        gateway: gateway.parse().unwrap(),
-        vni: 4096,
-    });
+    let subnets =
+        [("10.0.9.0/24", "10.0.9.1"), ("fd09::/64", "fd09::1")].map(|(subnet, gateway)| Subnet {
+            subnet: subnet.parse().unwrap(),
+            gateway: gateway.parse().unwrap(),
+            vni: 4096,
+        });
     let ingress = lab.add_network(NetworkDriver::Overlay, subnets.to_vec(), |spec| {
         spec.ingress = true;
     });
@@ -97,7 +97,8 @@ fn try_paths(lab: &Lab, sandboxes: &[Sandbox]) -> (BTreeSet<String>, BTreeSet<St
             }
         }
     }
-    let (mut open, mut bytes) = (BTreeSet::new(), [0; 256]);
+    let mut open = BTreeSet::new();
+    let mut bytes = [0; 256];
     while let Ok(length) = uninterrupted(|| server.recv(&mut bytes)) {
         open.extend(closed.take(str::from_utf8(&bytes[..length]).unwrap()));
     }
@@ -159,7 +160,8 @@ async fn tasks_do_not_reach_each_other_through_the_ingress_network() {
 
 /// Checks that a reply which needs several fragments returns from the published port.
 fn receives_large_datagram(lab: &Lab, client: &Namespace, at: SocketAddr) {
-    let (server, client) = (listen(lab.container(0), 80), client.inside(|| any_port(at)));
+    let server = listen(lab.container(0), 80);
+    let client = client.inside(|| any_port(at));
     for socket in [&server, &client] {
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     }

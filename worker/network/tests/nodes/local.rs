@@ -196,7 +196,8 @@ async fn ipv6_clients_reach_a_server_that_listens_on_ipv4() {
         mode: PublishMode::Host,
         ..PublishedPort::default()
     };
-    let (task, container) = (types::TaskId::from_number(1), Namespace::new());
+    let task = types::TaskId::from_number(1);
+    let container = Namespace::new();
     let request = request(vec![attachment], vec![port]);
     lab.network(0).reserve(task, request).await.unwrap();
     lab.network(0).attach(task, container.pid()).await.unwrap();

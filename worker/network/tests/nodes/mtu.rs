@@ -21,7 +21,7 @@ async fn networks_work_over_the_smallest_mtu_of_ipv6() {
             // Without offload, packets have their real size.
             node.namespace.ip("link set eth0 mtu 1280 gso_max_segs 1");
         }
-        let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |it| it.encrypted = encrypted);
+        let web = lab.add_overlay(&["10.0.1.0/24 fd00:1::/64"], |spec| spec.encrypted = encrypted);
         let (one, _) = lab.run(0, &[(web, "10.0.1.5/24 fd00:1::5/64")]).await;
         let (two, _) = lab.run(1, &[(web, "10.0.1.6/24 fd00:1::6/64")]).await;
         let processes = TunnelProcesses::start(&lab);

@@ -18,7 +18,8 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
     let mut containers = Vec::new();
     for (internal, connects, count) in [(false, true, 1), (true, true, 1), (false, false, 2)] {
         let network = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
-            (spec.ipv6, spec.internal) = (true, internal);
+            spec.ipv6 = true;
+            spec.internal = internal;
             spec.options = [(ISOLATION_OPTION.to_owned(), connects.to_string())].into();
         });
         for _ in 0..count {
@@ -38,7 +39,8 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
     ];
     std::thread::scope(|scope| {
         for ((name, client, server), port) in paths.into_iter().zip(9000..) {
-            let (addresses, server) = (containers[server].own_addresses(), lab.container(server));
+            let addresses = containers[server].own_addresses();
+            let server = lab.container(server);
             scope.spawn(move || {
                 assert_eq!(addresses.len(), 2);
                 for address in addresses {
@@ -64,8 +66,10 @@ async fn named_bridge_is_protected_and_removed_like_others() {
     let (container, sandbox) = lab.run(0, &[(named, "")]).await;
     let (stranger, _) = lab.run(0, &[(other, "")]).await;
     lab.settle(0).await;
-    let (node, container) = (&lab.nodes[0].namespace, lab.container(container));
-    let (address, gateway) = (sandbox.own_addresses()[0], sandbox.node_address().unwrap());
+    let node = &lab.nodes[0].namespace;
+    let container = lab.container(container);
+    let address = sandbox.own_addresses()[0];
+    let gateway = sandbox.node_address().unwrap();
     assert!(node.ip("address show br-own").contains(&gateway.to_string()));
     container.reaches(node, gateway).unwrap();
     let gossip = SocketAddr::new(gateway, GOSSIP_PORT);

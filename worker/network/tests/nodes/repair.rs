@@ -143,7 +143,8 @@ async fn random_damage_is_repaired() {
         "{counts:?}"
     );
     assert_eq!(counts.refusals, 0);
-    let (from, to) = (lab.container(one), lab.container(two));
+    let from = lab.container(one);
+    let to = lab.container(two);
     from.reaches(to, "10.0.1.6".parse().unwrap()).unwrap();
     to.reaches(from, "fd00:1::5".parse().unwrap()).unwrap();
 }

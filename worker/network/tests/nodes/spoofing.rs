@@ -116,7 +116,8 @@ fn attacks_v6(own: Endpoint, other: Endpoint, to: Endpoint) -> Vec<Named> {
         ethernet(to.mac, own.mac, IPV6, &packet)
     };
     let icmp = |from, content: Vec<u8>| v6(from, ICMPV6, &content);
-    let (mine, theirs) = (mac_option(2, own.mac), mac_option(2, other.mac));
+    let mine = mac_option(2, own.mac);
+    let theirs = mac_option(2, other.mac);
     let spoofed_arp = neighbor(136, other.ipv6, &[&mine]);
     // An unknown option, followed by the relevant one.
     let hidden = neighbor(136, own.ipv6, &[&[200, 1, 0, 0, 0, 0, 0, 0], &theirs]);
@@ -218,7 +219,8 @@ async fn check(is_encrypted: bool, is_internal: bool) {
         let attacks = [attacks_v4(own, other, to), attacks_v6(own, other, to)].concat();
         [attacks, honest(own, to)].concat()
     };
-    let (to_near, to_far) = (frames(near, by_near), frames(far, by_far));
+    let to_near = frames(near, by_near);
+    let to_far = frames(far, by_far);
     let honest = names(&honest(own, near));
     assert_eq!(arriving(&lab, 1, &to_near, &honest), honest);
     assert_eq!(arriving(&lab, 3, &to_far, &honest), honest);

@@ -132,8 +132,12 @@ impl Tunnel {
         let previous = shared.table.load_full();
         let (next, errors) = previous.next(desired, &mut devices);
         devices.clear();
-        let fresh = next.links.values().filter(|l| !previous.links.contains_key(&l.slot));
-        let fresh: Vec<_> = fresh.cloned().collect();
+        let fresh: Vec<_> = next
+            .links
+            .values()
+            .filter(|l| !previous.links.contains_key(&l.slot))
+            .cloned()
+            .collect();
         shared.table.store(Arc::new(next));
         for link in fresh {
             // Both sides start a handshake, because either may have learned of the other first or

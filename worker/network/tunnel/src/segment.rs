@@ -188,36 +188,37 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        #[test]
-        fn segments_are_valid_packets_with_all_data(
-            v6: bool,
-            data in proptest::collection::vec(any::<u8>(), 0..9000),
-            size in 1u16..1500,
-        ) {
-            let mut frame = tcp_frame(v6, u32::MAX - 100, 0x19, &data);
-            let tcp = Tcp::find(&frame).unwrap();
-            let header = VnetHeader::joined(tcp, size);
-            let (mut scratch, mut pieces) = (vec![], vec![]);
-            cut(header, &mut frame, &mut scratch, |piece| pieces.push(piece.to_vec())).unwrap();
-            let mut joined = vec![];
-            for (n, piece) in pieces.iter().enumerate() {
-                prop_assert!(checksum_holds(piece));
-                let tcp = Tcp::find(piece).unwrap();
-                let at = u32::try_from(joined.len()).unwrap();
-                prop_assert_eq!(tcp.sequence(piece), (u32::MAX - 100).wrapping_add(at));
-                let last = n + 1 == pieces.len();
-                prop_assert_eq!(tcp.flags(piece) & 0x09 != 0, last, "FIN and PSH end the data");
-                joined.extend_from_slice(&piece[tcp.data..]);
+            #[test]
+            fn segments_are_valid_packets_with_all_data(
+                v6: bool,
+                data in proptest::collection::vec(any::<u8>(), 0..9000),
+                size in 1u16..1500,
+            ) {
+                let mut frame = tcp_frame(v6, u32::MAX - 100, 0x19, &data);
+                let tcp = Tcp::find(&frame).unwrap();
+                let header = VnetHeader::joined(tcp, size);
+                let mut scratch = vec![];
+    let mut pieces = vec![];
+                cut(header, &mut frame, &mut scratch, |piece| pieces.push(piece.to_vec())).unwrap();
+                let mut joined = vec![];
+                for (n, piece) in pieces.iter().enumerate() {
+                    prop_assert!(checksum_holds(piece));
+                    let tcp = Tcp::find(piece).unwrap();
+                    let at = u32::try_from(joined.len()).unwrap();
+                    prop_assert_eq!(tcp.sequence(piece), (u32::MAX - 100).wrapping_add(at));
+                    let last = n + 1 == pieces.len();
+                    prop_assert_eq!(tcp.flags(piece) & 0x09 != 0, last, "FIN and PSH end the data");
+                    joined.extend_from_slice(&piece[tcp.data..]);
+                }
+                prop_assert_eq!(joined, data);
             }
-            prop_assert_eq!(joined, data);
-        }
 
-        #[test]
-        fn arbitrary_headers_and_frames_never_panic(
-            header: [u8; VNET_HEADER_LEN],
-            mut frame in proptest::collection::vec(any::<u8>(), 0..200),
-        ) {
-            let _ = cut(VnetHeader::read(header), &mut frame, &mut vec![], |_| {});
+            #[test]
+            fn arbitrary_headers_and_frames_never_panic(
+                header: [u8; VNET_HEADER_LEN],
+                mut frame in proptest::collection::vec(any::<u8>(), 0..200),
+            ) {
+                let _ = cut(VnetHeader::read(header), &mut frame, &mut vec![], |_| {});
+            }
         }
-    }
 }

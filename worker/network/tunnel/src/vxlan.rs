@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn attributes_roundtrip() {
-        let (a, b) = (crate::tunnel_address(1), crate::tunnel_address(2));
+        let a = crate::tunnel_address(1);
+        let b = crate::tunnel_address(2);
         let mut packet = vec![0; HEADER_LEN + 60];
         write(&mut packet, a, b, 4097, 7);
         let carried = VxlanPacket { from: a, to: b, vni: 4097, offset: HEADER_LEN };

@@ -46,7 +46,8 @@ fn streams_are_intact_for_all_address_families() {
         machines.connect(underlay_v6);
         for (n, v6) in [false, true].into_iter().enumerate() {
             let port = 7000 + u16::try_from(n).unwrap();
-            let (a, b) = (&machines.a, &machines.b);
+            let a = &machines.a;
+            let b = &machines.b;
             transfer(a, b, SocketAddr::new(inner(2, v6), port), bytes);
             transfer(b, a, SocketAddr::new(inner(1, v6), port), bytes);
         }

@@ -147,8 +147,11 @@ mod tests {
 
     #[test]
     fn device_program_matches_device_list() {
-        let (block, character) = (1, 2);
-        let (make, read, write) = (1, 2, 4);
+        let block = 1;
+        let character = 2;
+        let make = 1;
+        let read = 2;
+        let write = 4;
         let tun = DeviceRule { access: Cow::Borrowed("r"), ..super::character(10, Some(200)) };
         let program = program(&[tun]);
         for (kind, access, major, minor, allowed) in [

@@ -83,7 +83,8 @@ static V1: [Source<Usage>; 7] = [
             let ticks = number_after(text, name).unwrap_or(0);
             Duration::from_millis(ticks.saturating_mul(TICK_MS))
         };
-        (usage.cpu_user, usage.cpu_kernel) = (time("user"), time("system"));
+        usage.cpu_user = time("user");
+        usage.cpu_kernel = time("system");
     }),
     source("cpu", "cpu.stat", |text, usage| {
         add_periods(text, usage);
@@ -110,7 +111,8 @@ static V2: [Source<Usage>; 5] = [
     source("cpu", "cpu.stat", |text, usage| {
         let time = |name| Duration::from_micros(number_after(text, name).unwrap_or(0));
         usage.cpu = time("usage_usec");
-        (usage.cpu_user, usage.cpu_kernel) = (time("user_usec"), time("system_usec"));
+        usage.cpu_user = time("user_usec");
+        usage.cpu_kernel = time("system_usec");
         usage.throttled = time("throttled_usec");
         add_periods(text, usage);
     }),
@@ -126,7 +128,8 @@ static V2: [Source<Usage>; 5] = [
     }),
     source("io", "io.stat", |text, usage| {
         // Lines such as `8:0 rbytes=4096 wbytes=0 rios=1 wios=0 dbytes=0 dios=0`.
-        let field = |name| sum(text, |line| line.split(' ').find_map(|it| it.strip_prefix(name)));
+        let field =
+            |name| sum(text, |line| line.split(' ').find_map(|part| part.strip_prefix(name)));
         usage.read_bytes = field("rbytes=");
         usage.written_bytes = field("wbytes=");
     }),
@@ -242,8 +245,8 @@ fn read_all<T: Default + Send>(
     let share = ids.len().div_ceil(threads).max(THREAD_CONTAINERS_MIN);
     std::thread::scope(|scope| {
         let (first, others) = ids.split_at(share.min(ids.len()));
-        let others = others.chunks(share);
-        let others: Vec<_> = others.map(|ids| scope.spawn(|| read_some(ids))).collect();
+        let others: Vec<_> =
+            others.chunks(share).map(|ids| scope.spawn(|| read_some(ids))).collect();
         let mut all = BTreeMap::from_iter(read_some(first));
         for other in others {
             all.extend(other.join().expect("reading files does not panic"));

@@ -122,7 +122,8 @@ fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsup
         }
     }
     if let Some(bytes) = resources.memory_reservation_bytes {
-        let (member, file) = (controller(cgroup, "memory")?, "memory.soft_limit_in_bytes");
+        let member = controller(cgroup, "memory")?;
+        let file = "memory.soft_limit_in_bytes";
         member.write_if_supported(file, bytes)?;
         // Recent kernels accept the value and ignore it. Others round it down to pages.
         let kept = member.read(file).unwrap_or_default();

@@ -73,17 +73,19 @@ impl Container {
     /// PIDs of all its processes on the host, in order. Blocks.
     pub fn processes(&self) -> Result<Vec<i32>, Error> {
         let Inner { shared, id, .. } = &*self.inner;
-        let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id);
-        let cgroup = cgroup.map_err(|fault| self.failed(fault))?;
+        let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
+            .map_err(|fault| self.failed(fault))?;
         Ok(cgroup.map_or_else(Vec::new, |cgroup| cgroup.all_pids()))
     }
 
     /// The network of the running container.
     pub fn network(&self) -> Result<ContainerNetwork, Error> {
-        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE);
-        let state = state.map_err(|fault| self.failed(fault))?;
-        let network = state.map(|state| ContainerNetwork::of(state.init));
-        let network = network.transpose().map_err(|error| self.io(error))?;
+        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE)
+            .map_err(|fault| self.failed(fault))?;
+        let network = state
+            .map(|state| ContainerNetwork::of(state.init))
+            .transpose()
+            .map_err(|error| self.io(error))?;
         network.flatten().ok_or_else(|| Error::Ended(self.inner.id.clone()))
     }
 
@@ -273,8 +275,8 @@ impl Container {
         request: &Request,
         streams: &[BorrowedFd<'_>],
     ) -> Result<(Connection, Reply), Error> {
-        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE);
-        let state = state.map_err(|fault| self.failed(fault))?;
+        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE)
+            .map_err(|fault| self.failed(fault))?;
         if state.is_some_and(|state| state.protocol < STREAMS_PROTOCOL) {
             return Err(Error::EarlierVersion(self.inner.id.clone()));
         }

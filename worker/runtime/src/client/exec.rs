@@ -86,13 +86,12 @@ impl NewStreams {
         let (output, their_output) = io::pipe()?;
         let (errors, their_errors) = io::pipe()?;
         let mut theirs = vec![their_output.into(), their_errors.into()];
-        let input = match program.has_input {
-            true => {
-                let (their_input, input) = io::pipe()?;
-                theirs.push(their_input.into());
-                Some(input.into())
-            }
-            false => None,
+        let input = if program.has_input {
+            let (their_input, input) = io::pipe()?;
+            theirs.push(their_input.into());
+            Some(input.into())
+        } else {
+            None
         };
         let ours = Self::Pipes { input, output: output.into(), errors: errors.into() };
         Ok((ours, theirs))
@@ -119,11 +118,13 @@ impl NewStreams {
         connection: Connection,
         attached_at_ns: Option<u64>,
     ) -> io::Result<ExecProcess> {
-        let (mut socket, mut terminal) = (None, None);
+        let mut socket = None;
+        let mut terminal = None;
         let (input, output, errors) = match self {
             Self::Terminal(socket) => {
                 let end = receive_end(&socket)?.ok_or(io::ErrorKind::UnexpectedEof)?;
-                let (input, output) = (end.try_clone()?, end.try_clone()?);
+                let input = end.try_clone()?;
+                let output = end.try_clone()?;
                 terminal = Some(end);
                 (Some(input), Some(output), None)
             }
@@ -189,7 +190,8 @@ impl ExecProcess {
     /// Whether there is no further output. That of an executed program can stay open, because it can
     /// leave background processes.
     fn has_ended(&self) -> bool {
-        let is_at_end = |stream: &Option<Stream>| stream.as_ref().is_none_or(|it| it.is_at_end);
+        let is_at_end =
+            |stream: &Option<Stream>| stream.as_ref().is_none_or(|stream| stream.is_at_end);
         self.attached_at_ns.is_none() || (is_at_end(&self.output) && is_at_end(&self.errors))
     }
 
@@ -320,7 +322,8 @@ impl Input {
     }
 
     fn close(&mut self) {
-        (self.stream, self.socket) = (None, None);
+        self.stream = None;
+        self.socket = None;
     }
 }
 

@@ -53,8 +53,9 @@ impl Container {
         let command = self.shared().program.command(shim::FILES, self.dir());
         let mut command = Command::from(command);
         if let Some(mounts) = &self.mounts {
-            let mounts = serde_json::to_string(&**mounts).map_err(io::Error::from);
-            let mounts = mounts.map_err(failed_to("describe the mounts of", self.dir()))?;
+            let mounts = serde_json::to_string(&**mounts)
+                .map_err(io::Error::from)
+                .map_err(failed_to("describe the mounts of", self.dir()))?;
             command.env(MOUNTS_VARIABLE, mounts);
         }
         let process = command
@@ -90,8 +91,8 @@ impl Container {
 impl FileTransfer {
     /// The input of the process, for blocking writes. The request is complete when it is closed.
     pub fn take_input(&mut self) -> io::Result<File> {
-        let input = self.process.stdin.take();
-        let input = input.ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?;
+        let input =
+            self.process.stdin.take().ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?;
         let _ = rustix::pipe::fcntl_setpipe_size(&input, PIPE_BYTES);
         Ok(input.into())
     }
@@ -122,8 +123,7 @@ impl FileTransfer {
             let read = errors.take(ERROR_BYTES_MAX).read_to_end(&mut text).await;
             read.map_err(|error| self.failed(error.into()))?;
         }
-        let status = self.process.wait().await;
-        let status = status.map_err(|error| self.failed(error.into()))?;
+        let status = self.process.wait().await.map_err(|error| self.failed(error.into()))?;
         if status.success() {
             return Ok(());
         }

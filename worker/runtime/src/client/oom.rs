@@ -44,7 +44,8 @@ impl Container {
 
     /// Blocks.
     fn cgroup(&self) -> Option<Cgroup> {
-        let (shared, id) = (self.shared(), self.id());
+        let shared = self.shared();
+        let id = self.id();
         let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id);
         cgroup.ok().flatten()
     }

@@ -18,8 +18,9 @@ pub(super) struct ShimProgram(SealedProgram);
 
 impl ShimProgram {
     pub(super) fn load(source: &ProgramSource) -> Result<Self, Error> {
-        let path = source.path(FILE_NAME);
-        let path = path.map_err(failed_to("find the running executable", "/proc/self/exe"))?;
+        let path = source
+            .path(FILE_NAME)
+            .map_err(failed_to("find the running executable", "/proc/self/exe"))?;
         let copy = SealedProgram::copy(FILE_NAME, &path);
         Ok(Self(copy.map_err(failed_to("load the shim from", &path))?))
     }

@@ -169,7 +169,8 @@ impl Runtime {
             "" => &self.shared.cgroup_parent,
             parent => parent,
         };
-        let (hierarchies, name) = (&self.shared.hierarchies, format!("trial-{id}"));
+        let hierarchies = &self.shared.hierarchies;
+        let name = format!("trial-{id}");
         Cgroup::try_limits(hierarchies, parent, &name, &spec.resources)
             .map_err(|fault| Error::Fault { id: id.to_owned(), fault })
     }
@@ -195,13 +196,13 @@ impl Runtime {
     ) -> Result<Container, Error> {
         check_names(id, spec)?;
         let dir = self.shared.dir(id);
-        let (shared, name, spec) = (Arc::clone(&self.shared), id.to_owned(), spec.clone());
+        let shared = Arc::clone(&self.shared);
+        let name = id.to_owned();
+        let spec = spec.clone();
         let started = blocking(move || {
             let config = shared.config(&name, &spec);
-            let dir = match has_files {
-                true => shared.reuse_dir(&config)?,
-                false => shared.make_dir(&config)?,
-            };
+            let dir =
+                if has_files { shared.reuse_dir(&config)? } else { shared.make_dir(&config)? };
             shared.start_shim(&dir, &private, &config)
         });
         let response = match started.await {
@@ -329,12 +330,16 @@ impl Runtime {
 
     /// Removes a container that was not created, unless it has files of an earlier run.
     async fn discard(&self, id: &str, dir: PathBuf, has_files: bool) {
-        let (shared, name) = (Arc::clone(&self.shared), id.to_owned());
-        let cleared = blocking(move || match has_files {
-            true => reap::settle(&shared, &name, &dir).map(drop),
-            false => reap::clear(&shared, &name, &dir),
-        });
-        let cleared = cleared.await;
+        let shared = Arc::clone(&self.shared);
+        let name = id.to_owned();
+        let cleared = blocking(move || {
+            if has_files {
+                reap::settle(&shared, &name, &dir).map(drop)
+            } else {
+                reap::clear(&shared, &name, &dir)
+            }
+        })
+        .await;
         if let Err(error) = cleared {
             tracing::warn!(container = id, %error, "failed to remove a container that did not start");
         }
@@ -355,7 +360,7 @@ impl Shared {
             spec: spec.clone(),
         };
         let policy = self.selinux.as_ref();
-        config.selinux = policy.map(|it| selinux::labels(it, &config, &self.state_dir));
+        config.selinux = policy.map(|policy| selinux::labels(policy, &config, &self.state_dir));
         config
     }
 
@@ -454,9 +459,10 @@ fn check_names(id: &str, spec: &RuntimeSpec) -> Result<(), Error> {
         return Err(Error::InvalidId(id.to_owned()));
     }
     let parent = &spec.cgroup_parent;
-    match parent.is_empty() || parent.split('/').all(is_cgroup_name) {
-        true => Ok(()),
-        false => Err(Error::InvalidCgroup(parent.clone())),
+    if parent.is_empty() || parent.split('/').all(is_cgroup_name) {
+        Ok(())
+    } else {
+        Err(Error::InvalidCgroup(parent.clone()))
     }
 }
 

@@ -49,8 +49,7 @@ impl Shared {
         read: impl Fn(&str) -> Result<BTreeMap<String, T>>,
     ) -> Result<BTreeMap<String, T>> {
         let mut all = read(&self.cgroup_parent)?;
-        let others = self.other_parents.lock();
-        let others = others.unwrap_or_else(PoisonError::into_inner).clone();
+        let others = self.other_parents.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for parent in others {
             let found = read(&parent)?.into_iter();
             // Other programs can have cgroups there.

@@ -47,9 +47,10 @@ pub(super) fn read(shared: &Shared) -> Result<BTreeMap<String, ContainerStatisti
         let Some(network) = network(&process) else {
             continue;
         };
-        let traffic = match Some(network) == host_network {
-            true => Traffic::default(),
-            false => traffic(&std::fs::read_to_string(process.join("net/dev")).unwrap_or_default()),
+        let traffic = if Some(network) == host_network {
+            Traffic::default()
+        } else {
+            traffic(&std::fs::read_to_string(process.join("net/dev")).unwrap_or_default())
         };
         let statistics =
             ContainerStatistics { usage, limits: limits.remove(&id).unwrap_or_default(), traffic };

@@ -73,7 +73,8 @@ impl Trash {
     /// is small.
     fn remove(&self, dirs: Vec<PathBuf>) -> mpsc::Receiver<()> {
         let (ended, end) = mpsc::sync_channel(1);
-        let (program, trash) = (Arc::clone(&self.program), self.dir.clone());
+        let program = Arc::clone(&self.program);
+        let trash = self.dir.clone();
         let removal = move || {
             for dir in dirs {
                 if is_small(&dir) {
@@ -114,10 +115,7 @@ fn room_after(dir: &Path, room: u64) -> Option<u64> {
         let entry = entry.ok()?;
         let metadata = entry.metadata().ok()?;
         let room = room.checked_sub(ENTRY_BYTES_MIN.max(metadata.blocks() * 512))?;
-        match metadata.is_dir() {
-            true => room_after(&entry.path(), room),
-            false => Some(room),
-        }
+        if metadata.is_dir() { room_after(&entry.path(), room) } else { Some(room) }
     })
 }
 

@@ -83,7 +83,8 @@ impl<'a, 'b> Comparison<'a, 'b> {
             let upper = upper.map(|upper| child(upper, &name)).transpose()?;
             let image = image.map(|image| child(image, &name)).transpose()?;
             let merged = child(merged, &name)?;
-            let (upper, image) = (upper.flatten(), image.flatten());
+            let upper = upper.flatten();
+            let image = image.flatten();
             self.file(&path, upper.as_ref(), merged, image.as_ref(), depth)?;
         }
         Ok(())
@@ -133,7 +134,8 @@ impl<'a, 'b> Comparison<'a, 'b> {
 
     /// Docker's comparison. Copies of a file can have times without a fraction.
     fn differs(&self, new: &Node, old: &Node) -> io::Result<bool> {
-        let (new_stat, old_stat) = (new.stat(), old.stat());
+        let new_stat = new.stat();
+        let old_stat = old.stat();
         let attributes = |stat: &Stat| (stat.st_mode, stat.st_uid, stat.st_gid, stat.st_rdev);
         if attributes(new_stat) != attributes(old_stat) {
             return Ok(true);

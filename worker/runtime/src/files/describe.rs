@@ -11,10 +11,7 @@ const LINKS_MAX: usize = 40;
 
 /// Finds a file. Links in the place of its parent directories are always followed.
 pub(super) fn find(root: &ContainerRoot, path: &str, follow_link: bool) -> Result<Node> {
-    let follow = match follow_link {
-        true => OFlags::empty(),
-        false => OFlags::NOFOLLOW,
-    };
+    let follow = if follow_link { OFlags::empty() } else { OFlags::NOFOLLOW };
     // The first slash is optional, as in Docker.
     let path = format!("/{path}");
     let found = root.open(path.as_str(), OFlags::PATH | follow);
@@ -58,12 +55,11 @@ fn target(root: &ContainerRoot, path: &str) -> Result<String> {
         let target = target.into_string().map_err(|_| {
             FileError::Refused("it links to a path that is not valid UTF-8".to_owned())
         })?;
-        path = match target.starts_with('/') {
-            true => target,
-            false => {
-                let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-                format!("/{}/{target}", parent.trim_matches('/')).replace("//", "/")
-            }
+        path = if target.starts_with('/') {
+            target
+        } else {
+            let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+            format!("/{}/{target}", parent.trim_matches('/')).replace("//", "/")
         };
     }
     Err(lookup_error(Errno::LOOP))

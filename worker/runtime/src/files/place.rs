@@ -34,8 +34,8 @@ struct StoppedCopy {
 
 impl StoppedCopy {
     fn new(lock: OwnedFd) -> Result<Self> {
-        let home = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-        let home = home.during(Step::Overlay, "the container's directory")?;
+        let home = openat(CWD, ".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+            .during(Step::Overlay, "the container's directory")?;
         Ok(Self { home, _lock: lock })
     }
 }

@@ -35,8 +35,8 @@ pub(super) fn complete(
     hostname: &str,
     home: &str,
 ) -> Vec<String> {
-    let defaults = [("PATH", PATH), ("HOSTNAME", hostname), ("HOME", home)];
-    let defaults = defaults.map(|(name, value)| format!("{name}={value}"));
+    let defaults = [("PATH", PATH), ("HOSTNAME", hostname), ("HOME", home)]
+        .map(|(name, value)| format!("{name}={value}"));
     let terminal = spec.tty.then(|| "TERM=xterm".to_owned());
     let private = private.iter().map(|pair| &**pair);
     let mut env: Vec<Option<String>> = Vec::new();

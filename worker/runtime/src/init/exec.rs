@@ -20,9 +20,10 @@ pub(super) struct Program {
 
 impl Program {
     pub(super) fn new(spec: &RuntimeSpec, env: Vec<String>) -> Result<Self> {
-        let name = spec.args.first().filter(|name| !name.is_empty()).cloned();
-        let name = name
-            .ok_or_else(|| RuntimeError::refuse(Step::Exec, "\"\"", "the program name is empty"))?;
+        let name =
+            spec.args.first().filter(|name| !name.is_empty()).cloned().ok_or_else(|| {
+                RuntimeError::refuse(Step::Exec, "\"\"", "the program name is empty")
+            })?;
         let c_string = |text: &str| {
             let reason = "it contains a NUL byte";
             CString::new(text)

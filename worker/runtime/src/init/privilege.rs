@@ -34,8 +34,9 @@ pub(super) fn set_rlimits(rlimits: &[Rlimit]) -> Result<()> {
         let name = rlimit.name.parse::<UlimitName>().map_err(invalid)?;
         // In a user namespace, no process can exceed the hard limit of the node.
         let ceiling = getrlimit(resource(name)).maximum.filter(|_| is_in_user_namespace());
-        let value =
-            |limit: u64| Some(limit.min(ceiling.unwrap_or(u64::MAX))).filter(|it| *it != u64::MAX);
+        let value = |limit: u64| {
+            Some(limit.min(ceiling.unwrap_or(u64::MAX))).filter(|limit| *limit != u64::MAX)
+        };
         let limit =
             rustix::process::Rlimit { current: value(rlimit.soft), maximum: value(rlimit.hard) };
         let subject = || format!("{} to {}:{}", rlimit.name, rlimit.soft, rlimit.hard);

@@ -68,7 +68,8 @@ fn fork_compression(dir: &Path, number: u64) -> rustix::io::Result<OwnedFd> {
 
 /// Replaces a complete file by a compressed one.
 pub(super) fn compress(dir: &Path, number: u64) -> io::Result<()> {
-    let (plain, unfinished) = (dir.join(file_name(number)), dir.join(UNFINISHED));
+    let plain = dir.join(file_name(number));
+    let unfinished = dir.join(UNFINISHED);
     let compressed = dir.join(compressed_name(number));
     let mut source = File::open(&plain)?;
     let mut options = std::fs::OpenOptions::new();

@@ -88,8 +88,10 @@ impl Encoder {
                 let start = match version {
                     SyslogFormat::Rfc3164 => {
                         let [month, day, hour, minute, second] = local_time(seconds);
-                        let month = usize::try_from(month).ok().and_then(|at| MONTHS.get(at));
-                        let month = month.unwrap_or(&MONTHS[0]);
+                        let month = usize::try_from(month)
+                            .ok()
+                            .and_then(|at| MONTHS.get(at))
+                            .unwrap_or(&MONTHS[0]);
                         format!(
                             "<{priority}>{month} {day:>2} {hour:02}:{minute:02}:{second:02} {origin}"
                         )

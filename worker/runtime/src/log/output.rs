@@ -76,7 +76,7 @@ impl OutputLog {
     /// Sends the remaining records after the container has exited, with a time limit.
     pub(crate) fn finish(&mut self) {
         let end_ms = syscall::monotonic_ms() + FINISH_MS;
-        let dropped = self.sender.as_mut().map_or(0, |it| it.flush(end_ms));
+        let dropped = self.sender.as_mut().map_or(0, |sender| sender.flush(end_ms));
         if dropped > 0 {
             self.report(dropped);
         }

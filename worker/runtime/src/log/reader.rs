@@ -218,7 +218,8 @@ impl Reader {
     /// Position before the last `lines` complete lines, and whether it has read any before them.
     fn tail(mut self, lines: usize) -> io::Result<(Position, bool)> {
         let mut starts = VecDeque::with_capacity(lines.min(4096) + 1);
-        let (mut at_line_start, mut has_more) = (true, lines == 0);
+        let mut at_line_start = true;
+        let mut has_more = lines == 0;
         loop {
             let before = self.position;
             let Some(record) = self.next()? else {

@@ -102,7 +102,8 @@ impl Header {
 /// contain after a power failure.
 fn check(header: &[u8; HEADER_BYTES]) -> u16 {
     // The sums of 14 bytes fit, so one modulo at the end is sufficient.
-    let (mut low, mut high) = (1u32, 0u32);
+    let mut low = 1u32;
+    let mut high = 0u32;
     for byte in header[..6].iter().chain(&header[8..]) {
         low += u32::from(*byte);
         high += low;

@@ -94,7 +94,7 @@ impl Sender {
 
     /// Whether the container waits if the server is slow. It never waits for an unreachable one.
     fn may_wait(&self) -> bool {
-        self.is_blocking && self.connection.as_ref().is_some_and(|it| it.is_proven)
+        self.is_blocking && self.connection.as_ref().is_some_and(|connection| connection.is_proven)
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -234,7 +234,8 @@ impl Sender {
         let unsent = current + count(&self.queue[self.head..]);
         self.message.clear();
         self.queue.clear();
-        (self.head, self.sent) = (0, 0);
+        self.head = 0;
+        self.sent = 0;
         std::mem::take(&mut self.dropped) + unsent
     }
 

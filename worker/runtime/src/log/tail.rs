@@ -37,7 +37,8 @@ pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
 /// Output can look like a header. But one of the candidates within the length of a record is real, and a real
 /// header leads to the next one, so the last candidate that remains is real.
 fn record_after(file: &File, offset: u64) -> Option<u64> {
-    let (mut magic, mut bytes) = ([0; MAGIC.len()], vec![0; SEARCH_BYTES]);
+    let mut magic = [0; MAGIC.len()];
+    let mut bytes = vec![0; SEARCH_BYTES];
     file.read_exact_at(&mut magic, 0).ok().filter(|()| magic == *MAGIC)?;
     file.read_exact_at(&mut bytes, offset).ok()?;
     let next = |at: usize| Some(at + HEADER_BYTES + first(&bytes[at..])?.1.len());

@@ -78,12 +78,14 @@ fn records_contain_exactly_the_output() {
     let outputs: [&[u8]; 6] = [b"", b"token", b"\n", b"a\r\n\xff\0\n\nb", &full, &longer];
     for output in outputs {
         let dir = tempfile::tempdir().unwrap();
-        let (mut records, mut splitter) = (Records::default(), LineSplitter::new(Stream::Stdout));
+        let mut records = Records::default();
+        let mut splitter = LineSplitter::new(Stream::Stdout);
         splitter.take(1, output, &mut records);
         splitter.finish(2, &mut records);
         new_writer(dir.path(), 1 << 20, 5).write(2, records.as_bytes());
         let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
-        let (mut read, mut last) = (Vec::new(), LineEnd::Newline);
+        let mut read = Vec::new();
+        let mut last = LineEnd::Newline;
         while let Some(record) = reader.next().unwrap() {
             read.extend(record.text);
             read.extend((record.end == LineEnd::Newline).then_some(b'\n'));
@@ -217,8 +219,10 @@ fn files_never_exceed_their_size() {
         records.add(1, Stream::Stdout, LineEnd::Newline, &[&text]);
     }
     writer.write(1, records.as_bytes());
-    let sizes = std::fs::read_dir(dir.path()).unwrap();
-    let sizes: Vec<u64> = sizes.map(|file| file.unwrap().metadata().unwrap().len()).collect();
+    let sizes: Vec<u64> = std::fs::read_dir(dir.path())
+        .unwrap()
+        .map(|file| file.unwrap().metadata().unwrap().len())
+        .collect();
     assert_eq!(sizes.len(), 3);
     assert!(sizes.iter().all(|size| *size <= 2000), "{sizes:?}");
     // A longer line has its own file.
@@ -262,8 +266,7 @@ fn truncated_record_ends_only_its_file() {
 fn logs_of_a_newer_version_are_not_skipped() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join(file_name(1)), b"swlog 2\nlater").unwrap();
-    let error = Reader::open(dir.path(), Start::Oldest, 0).unwrap().next();
-    let error = error.unwrap_err().to_string();
+    let error = Reader::open(dir.path(), Start::Oldest, 0).unwrap().next().unwrap_err().to_string();
     assert!(error.contains("newer version"), "{error}");
 }
 
@@ -287,8 +290,9 @@ fn reading_ends_while_the_container_writes_faster() {
     let dir = tempfile::tempdir().unwrap();
     let mut writer = new_writer(dir.path(), 1 << 20, 5);
     write_lines(&mut writer, 1..4);
-    let reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
-    let (mut reader, mut seen, mut written) = (reader.until(3), Vec::new(), 4);
+    let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap().until(3);
+    let mut seen = Vec::new();
+    let mut written = 4;
     while let Some(record) = reader.next().unwrap() {
         seen.push(record.timestamp_ns);
         write_lines(&mut writer, written..written + 2);

@@ -38,23 +38,30 @@ impl TlsSession {
                 trusted
             }
         };
-        let client = options.client.as_ref().map(|(certificate, key)| {
-            read(certificate).and_then(|certificate| client_certificate(&certificate, &read(key)?))
-        });
-        let client = client.transpose().map_err(text)?;
+        let client = options
+            .client
+            .as_ref()
+            .map(|(certificate, key)| {
+                read(certificate)
+                    .and_then(|certificate| client_certificate(&certificate, &read(key)?))
+            })
+            .transpose()
+            .map_err(text)?;
         let config = tls_client::config(trusted.into(), client, options.skip_verify);
         let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-        let client = config.and_then(|config| ClientConnection::new(Arc::new(config), name));
-        let mut client = client.map_err(|error| error.to_string())?;
+        let mut client = config
+            .and_then(|config| ClientConnection::new(Arc::new(config), name))
+            .map_err(|error| error.to_string())?;
         client.set_buffer_limit(None);
         Ok(Self { client, encrypted: 0 })
     }
 
     /// The event after which [`Self::send`] can continue.
     pub(super) fn event(&self) -> PollFlags {
-        match self.client.is_handshaking() && !self.client.wants_write() {
-            true => PollFlags::IN,
-            false => PollFlags::OUT,
+        if self.client.is_handshaking() && !self.client.wants_write() {
+            PollFlags::IN
+        } else {
+            PollFlags::OUT
         }
     }
 

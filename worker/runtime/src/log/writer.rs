@@ -61,7 +61,8 @@ impl Writer {
             let mut options = std::fs::OpenOptions::new();
             let file = options.append(true).open(self.dir.join(file_name(number)))?;
             file.set_len(end)?;
-            (self.earlier_bytes, self.file_bytes) = (earlier_bytes, end);
+            self.earlier_bytes = earlier_bytes;
+            self.file_bytes = end;
             self.file = Some(file);
         }
         Ok(())

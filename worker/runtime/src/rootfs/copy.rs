@@ -79,7 +79,8 @@ struct Copy {
 impl Copy {
     /// Copies an entry. Returns a directory whose content must be copied next.
     fn entry(&mut self, level: &Level, name: &CStr) -> io::Result<Option<Level>> {
-        let (from, to) = (&level.from, &level.to);
+        let from = &level.from;
+        let to = &level.to;
         let stat = statat(from, name, AtFlags::SYMLINK_NOFOLLOW)?;
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => {
@@ -132,7 +133,8 @@ impl Copy {
 
 fn copy_attributes(from: impl AsFd, to: impl AsFd) -> io::Result<()> {
     let stat = fstat(&from)?;
-    let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    let uid = Uid::from_raw(stat.st_uid);
+    let gid = Gid::from_raw(stat.st_gid);
     fchown(&to, Some(uid), Some(gid))?;
     // After the owner, whose change removes set-user-ID bits and file capabilities.
     fchmod(&to, Mode::from_raw_mode(stat.st_mode))?;
@@ -166,7 +168,8 @@ fn copy_xattrs(from: impl AsFd, to: impl AsFd) -> rustix::io::Result<()> {
 
 /// For files that cannot be opened.
 fn copy_owner_and_times(dir: &OwnedFd, name: &CStr, stat: &Stat) -> rustix::io::Result<()> {
-    let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+    let uid = Uid::from_raw(stat.st_uid);
+    let gid = Gid::from_raw(stat.st_gid);
     chownat(dir, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
     utimensat(dir, name, &times(stat), AtFlags::SYMLINK_NOFOLLOW)
 }

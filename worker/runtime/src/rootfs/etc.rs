@@ -33,8 +33,8 @@ pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
     if spec.docker_id.is_empty() {
         return;
     }
-    let (flags, mode) =
-        (OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC, Mode::from_raw_mode(0o755));
+    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    let mode = Mode::from_raw_mode(0o755);
     drop(rustix::fs::openat(root, ".dockerenv", flags, mode));
     if let Ok(etc) = root.ensure(Step::Mount, "/etc", Leaf::Directory) {
         let _ = rustix::fs::symlinkat("/proc/mounts", &etc, "mtab");

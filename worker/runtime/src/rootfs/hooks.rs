@@ -74,7 +74,8 @@ impl Host {
                 .map(std::fs::File::from)
                 .during(Step::Hook, &hook.path)
         };
-        let (mut input, mut output) = (file("state")?, file("output")?);
+        let mut input = file("state")?;
+        let mut output = file("output")?;
         let filled = input.write_all(&self.state).and_then(|()| input.rewind());
         filled.during(Step::Hook, &hook.path)?;
         let pid = match syscall::fork().during(Step::Hook, &hook.path)? {

@@ -119,8 +119,10 @@ pub(super) fn open(
             options.extend(size.as_deref().map(|size| ("size", size)));
             let attributes = restricted(mount.readonly);
             let tmpfs = Fresh::new("tmpfs", attributes).with(&options);
-            let made = tmpfs.labeled(file_label).make();
-            let made = made.during(Step::Mount, format!("tmpfs on {target}"))?;
+            let made = tmpfs
+                .labeled(file_label)
+                .make()
+                .during(Step::Mount, format!("tmpfs on {target}"))?;
             Ok(DetachedMount::new(made, Leaf::Directory))
         }
         MountSource::Bind { path, propagation, recursive, writable_below, relabel } => {
@@ -141,9 +143,11 @@ pub(super) fn open(
             }
             let attributes = attributes | read_only(mount.readonly);
             let label = file_label.filter(|_| fs_type == "tmpfs");
-            let made = Fresh::new(fs_type, attributes).with(&pairs);
-            let made = made.labeled(label).make();
-            let made = made.during(Step::Mount, format!("{fs_type} on {target}"))?;
+            let made = Fresh::new(fs_type, attributes)
+                .with(&pairs)
+                .labeled(label)
+                .make()
+                .during(Step::Mount, format!("{fs_type} on {target}"))?;
             Ok(DetachedMount::new(made, Leaf::Directory))
         }
     }
@@ -223,8 +227,7 @@ fn is_shared(path: &Path) -> std::io::Result<bool> {
     let directory = openat(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let info = format!("/proc/self/fdinfo/{}", directory.as_raw_fd());
     let info = std::fs::read_to_string(info)?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
-    let id = id.unwrap_or_default().trim();
+    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:")).unwrap_or_default().trim();
     let mounts = std::fs::read_to_string("/proc/self/mountinfo")?;
     let mount = mounts.lines().find(|line| line.split(' ').next() == Some(id));
     Ok(mount.is_some_and(|line| line.split(' ').any(|field| field.starts_with("shared:"))))
@@ -270,8 +273,10 @@ pub(super) fn mount_cgroups(
         let at = root.ensure_without_links(Step::Mount, TARGET)?;
         return mount.attach(&at).during(Step::Mount, TARGET);
     }
-    let dir = Fresh::new("tmpfs", restricted(false)).with(&[("mode", "755")]);
-    let dir = dir.labeled(label).mount_on(root, TARGET)?;
+    let dir = Fresh::new("tmpfs", restricted(false))
+        .with(&[("mode", "755")])
+        .labeled(label)
+        .mount_on(root, TARGET)?;
     for (name, controllers, mount) in &mounts {
         let place = || -> std::io::Result<()> {
             mkdirat(&dir, name.as_str(), Mode::from_raw_mode(0o755))?;

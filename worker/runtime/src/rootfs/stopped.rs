@@ -154,8 +154,7 @@ fn isolate(files: &StoredFiles, volumes: &[VolumeMount]) -> Result<Option<UserNa
     syscall::unshare(UnshareFlags::NEWNS).during(Step::Mount, "namespace")?;
     make_private().during(Step::Mount, "make / private")?;
     make_dir(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR)?;
-    let namespace = files.ids.map(|ids| UserNamespace::create(ids, false));
-    let namespace = namespace.transpose()?;
+    let namespace = files.ids.map(|ids| UserNamespace::create(ids, false)).transpose()?;
     if let Some(namespace) = &namespace {
         let volumes = volumes.iter().filter_map(|volume| volume.data.layers());
         overlay::map_owners(namespace, files.layers.iter().chain(volumes.flatten()))?;
@@ -178,7 +177,8 @@ fn enter_copy_dir() -> std::io::Result<()> {
     chdir(COPY_DIR)?;
     std::os::unix::fs::symlink(format!("../{UPPER_DIR}"), UPPER_DIR)?;
     make_dir(WORK_DIR)?;
-    let (work, upper) = (Path::new(WORK_DIR), Path::new(UPPER_DIR));
+    let work = Path::new(WORK_DIR);
+    let upper = Path::new(UPPER_DIR);
     if quota::is_limited(upper) {
         // New files are made there first.
         quota::share(work, upper).map_err(std::io::Error::other)?;

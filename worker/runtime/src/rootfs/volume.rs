@@ -94,7 +94,8 @@ fn mount_in_time(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
         let reason = format!("no response within {} s", MOUNT_MAX.tv_sec);
         return Err(RuntimeError::refuse(Step::Mount, subject, reason));
     }
-    let (mut errno, mut mounts) = ([0; 4], vec![]);
+    let mut errno = [0; 4];
+    let mut mounts = vec![];
     let received = fd_socket::receive(&ours, &mut errno, &mut mounts);
     let _ = waitpid(pid, WaitOptions::empty());
     received.during(Step::Mount, subject)?;
@@ -158,8 +159,7 @@ pub(super) fn open<'a>(
                 part(&whole, volume)?
             }
             VolumeData::FileSystem(_) => {
-                let mount = file_systems.next().ok_or(Errno::BADF);
-                let mount = mount.during(Step::Mount, target)?;
+                let mount = file_systems.next().ok_or(Errno::BADF).during(Step::Mount, target)?;
                 aside(volume, || {
                     let place = ContainerRoot::at(ROOTFS_DIR)?;
                     attach(mount, &place)
@@ -184,9 +184,10 @@ pub(super) fn open<'a>(
             let mapped = namespace.map_owners_if_supported(&mount);
             mapped.during(Step::Mount, format!("owners of {target}"))?;
         }
-        let leaf = match is_directory(&mount).during(Step::Mount, target)? {
-            true => Leaf::Directory,
-            false => Leaf::File,
+        let leaf = if is_directory(&mount).during(Step::Mount, target)? {
+            Leaf::Directory
+        } else {
+            Leaf::File
         };
         let own = stat(".").during(Step::Mount, ".")?;
         open.push(OpenVolume {
@@ -220,7 +221,8 @@ fn aside(volume: &VolumeMount, mount: impl Fn() -> rustix::io::Result<()>) -> Re
 
 /// Clones the requested part of a volume as a detached mount.
 fn part(whole: &ContainerRoot, volume: &VolumeMount) -> Result<OwnedFd> {
-    let (target, subpath) = (&volume.target, &volume.subpath);
+    let target = &volume.target;
+    let subpath = &volume.subpath;
     if subpath.is_empty() {
         return detached_tree(whole).during(Step::Mount, target);
     }
@@ -259,7 +261,8 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
 /// a user has given to an empty volume.
 fn is_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
     let check = || -> rustix::io::Result<bool> {
-        let (own, top) = (fstat(dir)?, fstat(root)?);
+        let own = fstat(dir)?;
+        let top = fstat(root)?;
         let has_same_owner = (own.st_uid, own.st_gid) == (top.st_uid, top.st_gid);
         // Each directory contains `.` and `..`.
         let is_empty = Dir::read_from(dir)?.nth(2).is_none();

@@ -69,8 +69,11 @@ pub(crate) fn compile(
             Some(rules) => answer(rules, otherwise),
             None => default(otherwise),
         };
-        let calls = SYSTEM_CALLS.iter().filter(|call| number_of(call) != NONE);
-        let mut calls: Vec<_> = calls.map(|call| (number_of(call), answer(call.name))).collect();
+        let mut calls: Vec<_> = SYSTEM_CALLS
+            .iter()
+            .filter(|call| number_of(call) != NONE)
+            .map(|call| (number_of(call), answer(call.name)))
+            .collect();
         calls.sort_unstable_by_key(|(number, _)| *number);
         let mut ranges = vec![(0, default(otherwise))];
         let mut next = 0;
@@ -210,7 +213,8 @@ fn condition_into(program: &mut Vec<Instruction>, condition: &SeccompArgument) {
     let halves = |value: u64| ((value & u64::from(u32::MAX)) as u32, (value >> 32) as u32);
     let (low, high) = halves(condition.value);
     let offset = FIRST_ARGUMENT + 8 * u32::from(condition.index);
-    let (load_low, load_high) = (load(offset), load(offset + 4));
+    let load_low = load(offset);
+    let load_high = load(offset + 4);
     // The upper halves decide unless they are equal. Two instructions compare the lower halves.
     let is_equal = jump(JUMP_EQUAL, high, 0, MISMATCH);
     let compared: &[Instruction] = match condition.op {

@@ -70,7 +70,7 @@ impl Policy {
             PathBuf::from("/usr/share/containers/selinux/contexts"),
             Path::new("/etc/selinux").join(policy_name(&config)).join("contexts/lxc_contexts"),
         ];
-        let contexts = files.iter().find_map(|it| std::fs::read_to_string(it).ok());
+        let contexts = files.iter().find_map(|file| std::fs::read_to_string(file).ok());
         let policy = contexts.and_then(|contexts| Self::parse(&contexts));
         policy.filter(Self::is_known).ok_or_else(|| {
             "the SELinux policy of this node has no labels for containers: install the package \
@@ -108,7 +108,8 @@ impl Policy {
         context: &SelinuxContext,
         used: &BTreeSet<String>,
     ) -> SelinuxLabels {
-        let (shared, layers) = (self.files.to_string(), self.read_only.to_string());
+        let shared = self.files.to_string();
+        let layers = self.read_only.to_string();
         if context.disable {
             return SelinuxLabels { process: None, files: shared.clone(), shared, layers };
         }
@@ -153,7 +154,8 @@ fn own_level(id: &str, used: &BTreeSet<String>) -> String {
         let mut hasher = DefaultHasher::new();
         (id, attempt).hash(&mut hasher);
         let hash = hasher.finish();
-        let (first, offset) = (hash % CATEGORIES, hash / CATEGORIES % (CATEGORIES - 1) + 1);
+        let first = hash % CATEGORIES;
+        let offset = hash / CATEGORIES % (CATEGORIES - 1) + 1;
         let second = (first + offset) % CATEGORIES;
         format!("s0:c{},c{}", first.min(second), first.max(second))
     };

@@ -57,13 +57,16 @@ impl AttachedClients {
 
     /// The events before which [`Self::advance`] has no effect.
     pub(super) fn events(&self) -> impl Iterator<Item = PollFd<'_>> {
-        let inputs = self.0.iter().filter(|client| client.ends_input);
-        let inputs = inputs.map(|client| PollFd::new(&client.input, PollFlags::IN));
+        let inputs = self
+            .0
+            .iter()
+            .filter(|client| client.ends_input)
+            .map(|client| PollFd::new(&client.input, PollFlags::IN));
         inputs.chain(self.full_pipes())
     }
 
     fn full_pipes(&self) -> impl Iterator<Item = PollFd<'_>> {
-        let copies = self.0.iter().flat_map(|it| [&it.output, &it.errors]);
+        let copies = self.0.iter().flat_map(|client| [&client.output, &client.errors]);
         let full = copies.filter(|copy| !copy.rest.is_empty());
         full.map(|copy| PollFd::new(&copy.pipe, PollFlags::OUT))
     }
@@ -101,9 +104,12 @@ impl AttachedClients {
     }
 
     fn finish_slowly(&mut self) {
-        let own = self.0.iter();
-        let own = own.flat_map(|it| [&it.output.pipe, &it.errors.pipe, &it.input]);
-        let own: Vec<BorrowedFd<'_>> = own.map(AsFd::as_fd).collect();
+        let own: Vec<BorrowedFd<'_>> = self
+            .0
+            .iter()
+            .flat_map(|client| [&client.output.pipe, &client.errors.pipe, &client.input])
+            .map(AsFd::as_fd)
+            .collect();
         // The other descriptors belong to the shim.
         if syscall::close_all_but(&own).is_err() {
             return;

@@ -279,7 +279,9 @@ fn discarding_streams() -> Result<(OwnedFd, Streams)> {
 fn client_streams(program: &ExecSpec, descriptors: Vec<OwnedFd>) -> Result<Option<Streams>> {
     let count = descriptors.len();
     let mut descriptors = descriptors.into_iter();
-    let (output, errors, input) = (descriptors.next(), descriptors.next(), descriptors.next());
+    let output = descriptors.next();
+    let errors = descriptors.next();
+    let input = descriptors.next();
     let expected = match program.terminal {
         Some(_) => 1,
         None => 2 + usize::from(program.has_input),

@@ -52,7 +52,8 @@ pub(super) fn launch(config: &ShimConfig, private: &ContainerSecrets) -> Result<
     let _files = lock_files(Path::new("."), FlockOperation::NonBlockingLockExclusive)?;
     rootfs::write_etc(config, &init::hostname(config))?;
     let hierarchies = Hierarchies::detect()?;
-    let (parent, id) = (&config.cgroup_parent, &config.id);
+    let parent = &config.cgroup_parent;
+    let id = &config.id;
     let cgroup = Cgroup::create(&hierarchies, parent, id, &config.spec.resources)?;
     match launch_in(config, private, &hierarchies, &cgroup) {
         Ok(Parts { pid, channel, stdin, stdout, stderr, listener }) => {
@@ -86,14 +87,17 @@ fn launch_in(
     let stderr = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
     let file_systems = rootfs::mount_file_systems(&config.spec.volumes)?;
     let keeps_input = config.spec.open_stdin && !config.spec.tty;
-    let stdin = keeps_input.then(|| pipe_with(PipeFlags::CLOEXEC)).transpose();
-    let (their_stdin, stdin) = stdin.during(Step::Stdio, "pipe")?.unzip();
+    let (their_stdin, stdin) = keeps_input
+        .then(|| pipe_with(PipeFlags::CLOEXEC))
+        .transpose()
+        .during(Step::Stdio, "pipe")?
+        .unzip();
     let (channel, theirs) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
             .during(Step::Shim, "channel")?;
     let has_network = config.spec.network == Namespace::Own;
-    let user_namespace = config.ids.map(|ids| UserNamespace::create(ids, has_network));
-    let user_namespace = user_namespace.transpose()?;
+    let user_namespace =
+        config.ids.map(|ids| UserNamespace::create(ids, has_network)).transpose()?;
     let flags = new_namespaces(&config.spec, user_namespace.is_some());
     let clone = || syscall::clone3(flags, cgroup.initial_cgroup());
     let forked = clone_in(&config.spec.pid, clone).during(Step::Clone, "init process")?;
@@ -283,7 +287,8 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
 /// Creates the writable layer in the directory of a container, if it does not exist.
 pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
     state::write(dir, FILES_FILE, &StoredFiles::new(config))?;
-    let (upper, new) = (dir.join(UPPER_DIR), dir.join("upper.new"));
+    let upper = dir.join(UPPER_DIR);
+    let new = dir.join("upper.new");
     if upper.exists() {
         return Ok(());
     }
@@ -299,7 +304,8 @@ pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
     // of the image.
     if let Some(layer) = config.spec.layers.first() {
         let image = std::fs::metadata(layer).during(Step::Overlay, layer.display())?;
-        let (uid, gid) = (host_id(config.ids, image.uid())?, host_id(config.ids, image.gid())?);
+        let uid = host_id(config.ids, image.uid())?;
+        let gid = host_id(config.ids, image.gid())?;
         let mode = std::fs::Permissions::from_mode(image.mode() & 0o7777);
         std::os::unix::fs::chown(&new, Some(uid), Some(gid))
             .and_then(|()| std::fs::set_permissions(&new, mode))

@@ -126,7 +126,8 @@ impl Supervisor {
     fn pump(&mut self, now_ms: u64) {
         for output in &mut self.outputs {
             let has_room = self.log.has_room() && self.attached.has_room();
-            let (buffers, log) = (&mut self.buffers, &mut self.log);
+            let buffers = &mut self.buffers;
+            let log = &mut self.log;
             if has_room && output.pump(buffers, log, &mut self.attached) > 0 {
                 self.trim_at_ms = Some(now_ms + TRIM_AFTER_MS);
             }
@@ -274,10 +275,7 @@ impl Supervisor {
     fn attach(&mut self, client: u64, has_input: bool, descriptors: Vec<OwnedFd>) -> Result<()> {
         let spec = &self.config.spec;
         let stdin = self.stdin.as_ref().filter(|_| has_input);
-        let program = match spec.tty {
-            true => self.outputs[0].pipe(),
-            false => stdin.map(AsFd::as_fd),
-        };
+        let program = if spec.tty { self.outputs[0].pipe() } else { stdin.map(AsFd::as_fd) };
         let mut attached = AttachedClient::new(client, descriptors, program)?;
         attached.is_awaited = self.phase == Phase::Created;
         attached.ends_input = spec.stdin_once.unwrap_or(attached.is_awaited) && stdin.is_some();

@@ -38,7 +38,8 @@ impl std::fmt::Display for DeviceRule {
             DeviceKind::Character => 'c',
             DeviceKind::Block => 'b',
         };
-        let (major, minor) = (number(self.major), number(self.minor));
+        let major = number(self.major);
+        let minor = number(self.minor);
         write!(f, "{kind} {major}:{minor} {}", self.access)
     }
 }

@@ -25,7 +25,8 @@ async fn clients_share_the_input_and_receive_all_output() {
         printf '> '; done; echo error >&2; exit 7";
     let spec = RuntimeSpec { open_stdin: true, ..host.sh(script) };
     let container = host.start("c", &spec).await;
-    let (mut first, mut second) = (attach(&container).await, attach(&container).await);
+    let mut first = attach(&container).await;
+    let mut second = attach(&container).await;
     for client in [&mut first, &mut second] {
         until_output(client, "> ").await;
     }
@@ -60,7 +61,8 @@ async fn input_ends_with_that_of_a_client_from_before_the_start() {
     for is_dropped in [false, true] {
         let spec = RuntimeSpec { open_stdin: true, ..host.sh("cat; exit 7") };
         let container = create(&host, &spec).await;
-        let (mut client, watcher) = (attach(&container).await, container.attach(false).await);
+        let mut client = attach(&container).await;
+        let watcher = container.attach(false).await;
         container.start().await.unwrap();
         // More than all buffers.
         let text = "x".repeat(3 << 20);
@@ -154,7 +156,8 @@ async fn clients_share_the_terminal() {
     let spec = RuntimeSpec { tty: true, ..host.sh(script) };
     let container = create(&host, &spec).await;
     let size = |rows, columns| TerminalSize { rows, columns };
-    let (mut first, mut second) = (attach(&container).await, container.attach(false).await);
+    let mut first = attach(&container).await;
+    let mut second = container.attach(false).await;
     first.resize(size(10, 20)).unwrap();
     container.start().await.unwrap();
     until_output(&mut first, "10 20\r\n").await;

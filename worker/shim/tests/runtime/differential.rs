@@ -106,7 +106,9 @@ async fn crun_and_runc_agree() {
 
 /// Sets the options that differ from the defaults.
 fn add_options(spec: &mut RuntimeSpec) {
-    let (kind, major, minor) = (DeviceKind::Block, 7, 0);
+    let kind = DeviceKind::Block;
+    let major = 7;
+    let minor = 0;
     spec.sysctls.insert("net.core.somaxconn".into(), "77".into());
     spec.devices = vec![DeviceNode {
         path: "/dev/loop0".into(),

@@ -168,8 +168,7 @@ async fn other_files_are_not_the_null_device() {
 /// Targets of a process's descriptors, without the numbers of pipes and sockets. A process that has
 /// exited has none.
 fn descriptors(pid: i32) -> Vec<String> {
-    let entries = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter();
-    let entries = entries.flatten().flatten();
+    let entries = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let links = entries.filter_map(|entry| std::fs::read_link(entry.path()).ok());
     let kind = |link: PathBuf| {
         let text = link.to_str().unwrap();

@@ -134,7 +134,8 @@ fn sh(script: &str) -> ExecSpec {
 
 /// Waits for the end of a program. Returns its output, errors and exit code.
 pub(crate) async fn finish(mut process: ExecProcess) -> (String, String, i32) {
-    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    let mut output = Vec::new();
+    let mut errors = Vec::new();
     loop {
         match with_timeout(process.next()).await.unwrap() {
             ExecEvent::Output(bytes) => output.extend(bytes),
@@ -263,7 +264,8 @@ async fn reason_is_reported_if_a_program_cannot_be_spawned() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let command = |name: &str| ExecSpec { args: vec![name.to_owned()], ..ExecSpec::default() };
-    let (cwd, user) = ("/no/such".to_owned(), "nobody".to_owned());
+    let cwd = "/no/such".to_owned();
+    let user = "nobody".to_owned();
     for (program, step, code) in [
         (command("missing"), Step::Exec, 127),
         (command("/etc/passwd"), Step::Exec, 126),

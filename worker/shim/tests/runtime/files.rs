@@ -87,7 +87,8 @@ fn refusal(result: Result<(), Error>) -> String {
 #[tokio::test]
 async fn files_are_those_that_the_container_sees() {
     let Some(host) = Host::new() else { return };
-    let (data, fixed) = (directory(&host, "data"), directory(&host, "fixed"));
+    let data = directory(&host, "data");
+    let fixed = directory(&host, "fixed");
     let spec = RuntimeSpec {
         hostname: "inside".into(),
         volumes: vec![
@@ -139,7 +140,8 @@ async fn files_are_those_that_the_container_sees() {
 #[tokio::test]
 async fn copies_stay_in_a_container_that_changes_paths() {
     let Some(host) = Host::new() else { return };
-    let (shared, outside) = (directory(&host, "shared"), directory(&host, "outside"));
+    let shared = directory(&host, "shared");
+    let outside = directory(&host, "outside");
     std::fs::write(outside.join("secret"), "secret").unwrap();
     std::fs::create_dir(shared.join("a")).unwrap();
     std::fs::write(shared.join("a/secret"), "own").unwrap();

@@ -156,8 +156,8 @@ impl Drop for Host {
                 }
             });
             runtime.remove_cgroup_parent()
-        });
-        let cleared = cleared.join();
+        })
+        .join();
         if !std::thread::panicking() {
             cleared.expect("cleared").expect("the parent cgroup can be removed");
             assert_eq!(self.cgroups(""), Vec::<PathBuf>::new(), "cgroups are left");

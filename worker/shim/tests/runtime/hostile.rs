@@ -218,7 +218,8 @@ async fn concurrent_symlink_changes_cannot_escape_the_root() {
     symlink(&outside, volume.join("b")).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let racer = std::thread::spawn({
-        let (volume, stop) = (volume.clone(), Arc::clone(&stop));
+        let volume = volume.clone();
+        let stop = Arc::clone(&stop);
         move || {
             let mut turns = 0u64;
             while !stop.load(Ordering::Relaxed) {

@@ -118,8 +118,8 @@ async fn container_without_limits_has_defaults() {
         _ => wanted,
     };
     let files = hard(Resource::Nofile, Some(1 << 20)).unwrap_or(1 << 20);
-    let processes = hard(Resource::Nproc, None);
-    let processes = processes.map_or("unlimited".to_owned(), |limit| limit.to_string());
+    let processes =
+        hard(Resource::Nproc, None).map_or("unlimited".to_owned(), |limit| limit.to_string());
     let expected = format!("{}\n{files}\n{processes}\n65536\n", files.min(65536));
     assert_eq!(run.stdout, expected, "{run:?}");
     let script = "cat /sys/fs/cgroup/pids/pids.max || cat /sys/fs/cgroup/pids.max";

@@ -158,10 +158,12 @@ impl QuotaDisk {
     /// Returns `None` if this machine does not support it.
     fn mount() -> Option<Self> {
         let disk = Self(tempfile::tempdir().unwrap());
-        let (image, root) = (disk.0.path().join("image"), disk.root());
+        let image = disk.0.path().join("image");
+        let root = disk.root();
         std::fs::create_dir(&root).unwrap();
         std::fs::File::create(&image).unwrap().set_len(64 << 20).unwrap();
-        let is_done = |command: &mut Command| command.output().is_ok_and(|it| it.status.success());
+        let is_done =
+            |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
         let options = ["-q", "-O", "quota,project"];
         let is_mounted = is_done(Command::new("mkfs.ext4").args(options).arg(&image))
             && is_done(Command::new("mount").args(["-o", "loop,prjquota"]).args([&image, &root]));

@@ -45,7 +45,8 @@ fn dropped(log_dir: &Path) -> usize {
 async fn files_use_limited_space() {
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("seq 1 300000");
-    (spec.log.file_bytes_max, spec.log.files_max) = (64 << 10, 3);
+    spec.log.file_bytes_max = 64 << 10;
+    spec.log.files_max = 3;
     let container = host.start("c", &spec).await;
     assert_eq!(with_timeout(container.wait()).await.unwrap().code, 0);
     let files = std::fs::read_dir(container.log_dir()).unwrap();
@@ -206,8 +207,7 @@ async fn syslog_continues_after_a_restart_of_the_server() {
         let mut listener = Some(listener);
         let mut numbers = Vec::new();
         for _ in 0..2 {
-            let server = listener.take();
-            let server = server.unwrap_or_else(|| TcpListener::bind(address).unwrap());
+            let server = listener.take().unwrap_or_else(|| TcpListener::bind(address).unwrap());
             let (stream, _) = server.accept().unwrap();
             for line in BufReader::new(stream).lines().take(5) {
                 // Messages on a stream end with a line break.
@@ -230,7 +230,8 @@ async fn syslog_continues_after_a_restart_of_the_server() {
 async fn complete_files_are_compressed() {
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("seq 1 20000; exec sleep 1000");
-    (spec.log.file_bytes_max, spec.log.files_max) = (64 << 10, 10);
+    spec.log.file_bytes_max = 64 << 10;
+    spec.log.files_max = 10;
     spec.log.compress = true;
     let expected: String = (1..=20_000).map(|number| format!("{number}\n")).collect();
     for (id, buffer_bytes) in [("a", None), ("b", Some(64 << 20))] {

@@ -241,8 +241,9 @@ fn no_path_leaks_descriptors() {
         let _ = host.try_run(&specs[0]).await;
         until("the removal of its files", async || {
             let mut threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
-            !threads
-                .any(|it| std::fs::read(it.path().join("comm")).is_ok_and(|it| it == b"removal\n"))
+            !threads.any(|thread| {
+                std::fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"removal\n")
+            })
         })
         .await;
         let before = open_files();

@@ -59,7 +59,8 @@ async fn bind_mounts_propagate_as_requested() {
         (2, Propagation::Shared, true, true),
     ] {
         let container = host.start("c", &spec(&host, "/mnt", propagation)).await;
-        let (outer, inner) = (format!("/mnt/outer{index}"), format!("inner{index}"));
+        let outer = format!("/mnt/outer{index}");
+        let inner = format!("inner{index}");
         mount(&outer);
         let script = format!("grep -c /data/outer{index} /proc/self/mountinfo");
         let found = exec(&container, &script);

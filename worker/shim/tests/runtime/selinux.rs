@@ -10,8 +10,8 @@ use test_machine::{TIMEOUT, skip, with_timeout};
 /// The label of a file without its NUL.
 fn label(path: impl AsRef<Path>) -> String {
     let mut value = [0; 200];
-    let length = rustix::fs::lgetxattr(path.as_ref(), "security.selinux", &mut value);
-    let length = length.unwrap_or_else(|errno| panic!("{}: {errno}", path.as_ref().display()));
+    let length = rustix::fs::lgetxattr(path.as_ref(), "security.selinux", &mut value)
+        .unwrap_or_else(|errno| panic!("{}: {errno}", path.as_ref().display()));
     let text = String::from_utf8_lossy(&value[..length]);
     text.trim_end_matches('\0').to_owned()
 }
@@ -50,7 +50,8 @@ async fn files_have_the_label_of_the_container() {
         std::fs::write(path.join("file"), "").unwrap();
         path
     };
-    let (bound, volume) = (dir("bound"), dir("volume"));
+    let bound = dir("bound");
+    let volume = dir("volume");
     let mount =
         |target: &str, source| RuntimeMount { target: target.to_owned(), source, readonly: false };
     let bind = MountSource::Bind {

@@ -37,7 +37,8 @@ async fn containers_survive_their_daemon() {
     let script = "trap 'exit 4' TERM; echo up; while :; do sleep 0.01; done";
     let container = host.start("c", &host.sh(script)).await;
     let waiting = with_timeout(host.runtime.create("waiting", &host.sh("exit 6"))).await.unwrap();
-    let (pid, other) = (container.pid(), waiting.pid());
+    let pid = container.pid();
+    let other = waiting.pid();
     drop((container, waiting));
 
     let later = Runtime::new(host.options.clone()).unwrap();
@@ -160,7 +161,8 @@ async fn dead_shim_is_cleaned_up_on_attach() {
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let created = with_timeout(host.runtime.create("d", &host.sh("true"))).await.unwrap();
     drop((container, created));
-    let (running, created) = (state(&host, "c"), state(&host, "d"));
+    let running = state(&host, "c");
+    let created = state(&host, "d");
     kill_9(running.shim);
     kill_9(created.shim);
     until("the shims' ends", async || is_gone(running.shim) && is_gone(created.shim)).await;
@@ -265,7 +267,8 @@ async fn many_containers_run_concurrently() {
     let Some(host) = Host::new() else { return };
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..40 {
-        let (runtime, spec) = (host.runtime.clone(), host.sh(&format!("exit {number}")));
+        let runtime = host.runtime.clone();
+        let spec = host.sh(&format!("exit {number}"));
         tasks.spawn(async move {
             let container = runtime.create(&format!("c{number}"), &spec).await.unwrap();
             container.start().await.unwrap();

@@ -24,8 +24,7 @@ fn syslog_with_tls(address: SocketAddr, options: SyslogTls) -> Option<LogReceive
 /// Accepts a connection and returns the texts of its first messages.
 fn receive(listener: &TcpListener, tls: &Tls, count: usize) -> std::io::Result<Vec<String>> {
     let (socket, _) = listener.accept()?;
-    let connection = rustls::ServerConnection::new(tls.config()?);
-    let connection = connection.map_err(std::io::Error::other)?;
+    let connection = rustls::ServerConnection::new(tls.config()?).map_err(std::io::Error::other)?;
     let mut stream = BufReader::new(rustls::StreamOwned::new(connection, socket));
     let mut messages = Vec::new();
     for _ in 0..count {
@@ -50,7 +49,8 @@ fn server(identity: &Identity, client_ca: Option<&Authority>) -> Tls {
 #[tokio::test]
 async fn syslog_with_tls_verifies_both_sides() {
     let Some(host) = Host::new() else { return };
-    let (ours, other) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let other = Authority::new();
     let file = |name: &str, text: &str| {
         let path = host.dir.path().join(name);
         std::fs::write(&path, text).unwrap();
@@ -111,7 +111,7 @@ async fn syslog_with_tls_continues_after_a_wrong_certificate() {
             // A child of another test can have the previous socket until its program starts.
             let bind = || {
                 test_machine::wait_for("the port", || {
-                    Ok(TcpListener::bind(address).map_err(|it| it.to_string()))
+                    Ok(TcpListener::bind(address).map_err(|error| error.to_string()))
                 })
             };
             let listener = listener.unwrap_or_else(|| bind().unwrap());

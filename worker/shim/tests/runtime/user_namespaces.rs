@@ -44,7 +44,9 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         std::fs::create_dir(&path).unwrap();
         path
     };
-    let (volume, new, shared) = (directory("volume"), directory("new"), directory("shared"));
+    let volume = directory("volume");
+    let new = directory("new");
+    let shared = directory("shared");
     std::fs::write(host.image.join("etc/web"), "").unwrap();
     chown(host.image.join("etc/web"), Some(1000), Some(1001)).unwrap();
     chown(&volume, Some(1000), Some(1001)).unwrap();

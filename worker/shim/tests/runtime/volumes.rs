@@ -64,7 +64,8 @@ pub(crate) fn is_empty(dir: &Path) -> bool {
 async fn volumes_provide_directories_file_systems_and_images() {
     let Some(host) = Host::new() else { return };
     let data = directory(&host, "data");
-    let (lower, upper) = (directory(&host, "lower"), directory(&host, "upper"));
+    let lower = directory(&host, "lower");
+    let upper = directory(&host, "upper");
     std::fs::write(lower.join("a"), "lower ").unwrap();
     std::fs::write(lower.join("b"), "lower ").unwrap();
     std::fs::write(upper.join("b"), "upper ").unwrap();
@@ -116,7 +117,8 @@ async fn volume_on_etc_does_not_hide_generated_files() {
 #[tokio::test]
 async fn subpath_cannot_leave_the_volume() {
     let Some(host) = Host::new() else { return };
-    let (data, outside) = (directory(&host, "data"), directory(&host, "outside"));
+    let data = directory(&host, "data");
+    let outside = directory(&host, "outside");
     std::fs::create_dir(data.join("sub")).unwrap();
     symlink(&outside, data.join("link")).unwrap();
     symlink("../outside", data.join("up")).unwrap();
@@ -146,7 +148,8 @@ async fn subpath_cannot_leave_the_volume() {
 #[tokio::test]
 async fn volume_never_receives_files_of_the_host() {
     let Some(host) = Host::new() else { return };
-    let (data, outside) = (directory(&host, "data"), directory(&host, "outside"));
+    let data = directory(&host, "data");
+    let outside = directory(&host, "outside");
     std::fs::write(outside.join("secret"), "").unwrap();
     let up = format!("../../../../../../..{}", outside.display());
     let targets = [outside.to_str().unwrap(), &up, "/proc/1/root/etc", "/proc/self/cwd"];
@@ -172,7 +175,8 @@ async fn volume_never_receives_files_of_the_host() {
 #[tokio::test]
 async fn target_in_another_volume_stays_in_the_container() {
     let Some(host) = Host::new() else { return };
-    let (shared, inner) = (directory(&host, "shared"), directory(&host, "inner"));
+    let shared = directory(&host, "shared");
+    let inner = directory(&host, "inner");
     let outside = directory(&host, "outside");
     std::fs::create_dir(shared.join("a")).unwrap();
     symlink(&outside, shared.join("b")).unwrap();
@@ -197,7 +201,8 @@ async fn target_in_another_volume_stays_in_the_container() {
 #[tokio::test]
 async fn working_directory_and_secrets_in_a_volume_stay_in_the_container() {
     let Some(host) = Host::new() else { return };
-    let (shared, outside) = (directory(&host, "shared"), directory(&host, "outside"));
+    let shared = directory(&host, "shared");
+    let outside = directory(&host, "outside");
     std::fs::create_dir(shared.join("a")).unwrap();
     symlink(&outside, shared.join("b")).unwrap();
     let spec = RuntimeSpec {

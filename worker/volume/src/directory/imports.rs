@@ -18,7 +18,8 @@ impl Directory {
     pub(crate) fn begin_import(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
         let staged = self.of_import(name);
         self.discard(&staged)?;
-        let (data, replaced) = (staged.join(DATA), staged.join(REPLACED));
+        let data = staged.join(DATA);
+        let replaced = staged.join(REPLACED);
         let created = files::create_private_dir(&replaced).and_then(|()| make_dir(&data));
         created.map_err(failed_to("create", &staged))?;
         Ok((data, replaced))
@@ -34,7 +35,8 @@ impl Directory {
 
     /// Turns an import into a volume in one step. The directory of an existing one takes its place.
     pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
-        let (staged, place) = (self.of_import(&volume.name), self.0.join(&volume.name));
+        let staged = self.of_import(&volume.name);
+        let place = self.0.join(&volume.name);
         let flags = if exists { RenameFlags::EXCHANGE } else { RenameFlags::empty() };
         let commit = || -> io::Result<()> {
             files::replace(&staged.join(METADATA), &serde_json::to_vec(volume)?)?;

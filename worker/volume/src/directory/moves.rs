@@ -56,8 +56,9 @@ impl Directory {
 
     /// Free space for volumes, and the size of their file system, in bytes.
     pub(crate) fn space(&self) -> Result<(u64, u64), FileError> {
-        let found = rustix::fs::statvfs(&self.0).map_err(io::Error::from);
-        let found = found.map_err(failed_to("measure", &self.0))?;
+        let found = rustix::fs::statvfs(&self.0)
+            .map_err(io::Error::from)
+            .map_err(failed_to("measure", &self.0))?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Ok((bytes(found.f_bavail), bytes(found.f_blocks)))
     }

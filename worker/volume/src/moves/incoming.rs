@@ -56,7 +56,8 @@ impl Incoming {
         let header = read_header(&mut input, self.reservations.len()).map_err(Error::Transfer)?;
         self.check_space(header.bytes)?;
         self.store.report_move(self.id, |report| report.total_bytes = header.bytes);
-        let (mut paths, mut receivers) = (vec![], vec![]);
+        let mut paths = vec![];
+        let mut receivers = vec![];
         for (reservation, labels) in self.reservations.iter().zip(header.labels) {
             let (path, receiver) = self.create(&reservation.name, labels)?;
             paths.push(path);

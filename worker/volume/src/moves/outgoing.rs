@@ -95,8 +95,8 @@ impl Outgoing {
         out.write_all(&header)?;
         out.flush()?;
         let key = OsRandom.bytes();
-        let senders = self.volumes.iter().map(|_| Sender::new(&key));
-        let mut senders = senders.collect::<io::Result<Vec<_>>>()?;
+        let mut senders =
+            self.volumes.iter().map(|_| Sender::new(&key)).collect::<io::Result<Vec<_>>>()?;
         let mut passes = 0;
         while !is_stopping()? {
             let start = Instant::now();

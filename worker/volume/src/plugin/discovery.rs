@@ -24,11 +24,13 @@ impl Plugins {
 
     /// The first plugin that has a volume with this name.
     pub(crate) async fn owner_of(&self, name: &str) -> Option<String> {
-        let answers = self.request_all(|driver| async move {
-            let plugin = self.plugin(&driver, "find a volume").await?;
-            plugin.has_volume(name, SEARCH_MAX).await
-        });
-        let mut answers = answers.await.into_iter();
+        let mut answers = self
+            .request_all(|driver| async move {
+                let plugin = self.plugin(&driver, "find a volume").await?;
+                plugin.has_volume(name, SEARCH_MAX).await
+            })
+            .await
+            .into_iter();
         answers.find_map(|(driver, has_volume)| has_volume.then_some(driver))
     }
 
@@ -83,10 +85,14 @@ pub(super) fn socket(options: &PluginOptions, name: &str) -> Result<PathBuf, Str
     if let Some(found) = [&usual, &nested].into_iter().find(|path| path.exists()) {
         return Ok(found.clone());
     }
-    let specs = options.spec_dirs.iter();
-    let mut specs = specs.flat_map(|dir| [places(dir, "spec"), places(dir, "json")]).flatten();
-    let spec = specs.find(|path| path.is_file());
-    let spec = spec.ok_or_else(|| format!("it is not installed: no {}", usual.display()))?;
+    let mut specs = options
+        .spec_dirs
+        .iter()
+        .flat_map(|dir| [places(dir, "spec"), places(dir, "json")])
+        .flatten();
+    let spec = specs
+        .find(|path| path.is_file())
+        .ok_or_else(|| format!("it is not installed: no {}", usual.display()))?;
     let bytes = std::fs::read(&spec).map_err(|error| error.to_string());
     let socket = bytes.and_then(|bytes| socket_in(&types::text_file::decode(&bytes)?));
     socket.map_err(|problem| format!("{}: {problem}", spec.display()))

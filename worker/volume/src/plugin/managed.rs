@@ -58,7 +58,7 @@ impl Managed {
 
     pub(super) fn is_ready(&self, driver: &str) -> bool {
         let all = self.0.borrow();
-        all.get(driver).is_some_and(|it| it.state == PluginState::Ready)
+        all.get(driver).is_some_and(|plugin| plugin.state == PluginState::Ready)
     }
 
     /// Waits until a plugin accepts requests. Returns `None` for a plugin of the machine.

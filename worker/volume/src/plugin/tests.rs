@@ -32,10 +32,8 @@ fn plugins(response: &'static str, repeats: bool) -> (tempfile::TempDir, Plugins
     };
     // Ends with the runtime of the test.
     drop(tokio::task::spawn_local(serve));
-    let limit = match response.is_empty() {
-        true => Duration::from_millis(300),
-        false => Duration::from_secs(30),
-    };
+    let limit =
+        if response.is_empty() { Duration::from_millis(300) } else { Duration::from_secs(30) };
     let options = PluginOptions {
         dir: dir.path().to_owned(),
         spec_dirs: vec![],

@@ -32,7 +32,8 @@ fn release_is_signed_and_lists_licenses() {
         return;
     }
     let directory = Directory::new("site");
-    let (key, files) = (directory.0.join("key"), directory.0.join("files"));
+    let key = directory.0.join("key");
+    let files = directory.0.join("files");
     assert!(site::create_key(&key).unwrap());
     assert!(!site::create_key(&key).unwrap());
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
@@ -65,7 +66,7 @@ fn incomplete_installer_runs_nothing() {
     assert!(script[..start].lines().all(|line| line.starts_with('#')));
     let end = script.trim_end().len();
     let lines = script.match_indices('\n').map(|(index, _)| index);
-    for length in lines.chain(end - 20..=end).filter(|&it| it > start) {
+    for length in lines.chain(end - 20..=end).filter(|&line| line > start) {
         // The shell runs nothing with -n.
         let mut parse = Command::new("sh");
         let is_valid = output(parse.args(["-n", "-c", &script[..length]])).is_ok();

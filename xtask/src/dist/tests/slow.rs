@@ -48,7 +48,8 @@ fn installation_upgrade_and_removal() {
     }
 
     let directory = Directory::new("install");
-    let (root, files) = (directory.0.join("root"), directory.0.join("files"));
+    let root = directory.0.join("root");
+    let files = directory.0.join("files");
     std::fs::create_dir(&root).unwrap();
     build::run(Command::new("tar").arg("-xf").arg(system).arg("-C").arg(&root)).unwrap();
     let release = Release { compression: 0, ..release() };
@@ -162,7 +163,8 @@ fn build_script_creates_an_archive_whose_demo_runs() {
 /// Runs a command that must succeed, and returns its output.
 fn successful(command: &mut Command) -> String {
     let result = command.output().unwrap();
-    let [output, errors] = [&result.stdout, &result.stderr].map(|it| String::from_utf8_lossy(it));
+    let [output, errors] =
+        [&result.stdout, &result.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(result.status.success(), "{output}{errors}");
     output.into_owned()
 }
@@ -240,10 +242,8 @@ fn vagrantfile_is_valid() {
     };
     // The plugin also validates the settings of its virtual machines.
     let plugins = vagrant(&["plugin", "list"], &archive).unwrap();
-    let validate = match plugins.contains("vagrant-libvirt") {
-        true => &["validate"][..],
-        false => &["validate", "-p"],
-    };
+    let validate =
+        if plugins.contains("vagrant-libvirt") { &["validate"][..] } else { &["validate", "-p"] };
     vagrant(validate, &archive).unwrap();
     for (invalid, message) in
         [("/missing.tar.gz", "no such file"), ("http://example.org/a.tar.gz", "use an https URL")]
@@ -323,7 +323,8 @@ fn cloud_init_accepts_user_data() {
         return;
     }
     let directory = Directory::new("cloud-init");
-    let (token, data) = (directory.0.join("token"), directory.0.join("user-data"));
+    let token = directory.0.join("token");
+    let data = directory.0.join("user-data");
     std::fs::write(&token, "SWMTKN-1-secret").unwrap();
     let mut create = Command::new("deploy/cloud-init/user-data.sh");
     create
@@ -345,8 +346,8 @@ fn cloud_init_accepts_user_data() {
     std::fs::write(files.join("environment"), "").unwrap();
     std::fs::write(files.join("install.sh"), "#!/bin/sh\nexit 3\n").unwrap();
     let run = data.lines().last().unwrap();
-    let script = run.split('"').nth(1).unwrap();
-    let script = script.replace("/var/lib/swarm-install", files.to_str().unwrap());
+    let script =
+        run.split('"').nth(1).unwrap().replace("/var/lib/swarm-install", files.to_str().unwrap());
     let status = Command::new("sh").args(["-c", &script]).status().unwrap();
     assert_eq!(status.code(), Some(3), "{script}");
     assert!(!files.exists(), "{script}");

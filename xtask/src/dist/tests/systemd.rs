@@ -35,7 +35,9 @@ const DROP_INS: [&str; 3] = [
 fn install_script_reads_options_like_systemd() {
     let directory = Directory::new("options");
     let path = |name: &str| directory.0.join(name);
-    let (defaults, file, show) = (path("defaults"), path("file"), path("show"));
+    let defaults = path("defaults");
+    let file = path("file");
+    let show = path("show");
     std::fs::write(&file, OPTIONS[0]).unwrap();
     tree::create(
         &path("bin/systemctl"),

@@ -127,7 +127,8 @@ impl Waiting {
             (Self::Secret(done), Some(Part::Failure(reason))) => drop(done.send(Err(reason))),
             (Self::Listing(mut listing, mut bytes, done), Some(Part::Listing(part))) => {
                 if !part.origin.is_empty() {
-                    (listing.origin, listing.listed_at_ns) = (part.origin, part.listed_at);
+                    listing.origin = part.origin;
+                    listing.listed_at_ns = part.listed_at;
                 }
                 for file in part.files {
                     bytes += file.path.len() + file.link_target.len();
@@ -150,7 +151,7 @@ impl Waiting {
             }
             (Self::Content(chunks, last), Some(Part::Content(content))) => {
                 let is_complete =
-                    content.parts.last().is_some_and(|it| it.is_last && it.file == last);
+                    content.parts.last().is_some_and(|part| part.is_last && part.file == last);
                 for part in content.parts {
                     let chunk = FileChunk {
                         file: part.file,
@@ -180,7 +181,8 @@ impl Client for RemoteClient {
     }
 
     async fn read(&self, context: &str, files: Vec<u32>) -> Result<Chunks, String> {
-        let (last, context) = (files.last().copied().unwrap_or_default(), context.to_owned());
+        let last = files.last().copied().unwrap_or_default();
+        let context = context.to_owned();
         let question = Response::Read(wire::ReadFiles { context, files });
         Ok(self.request_files(question, last).await)
     }
@@ -211,9 +213,10 @@ impl Client for RemoteClient {
     }
 
     async fn find_step(&self, key: Digest) -> Option<Chunks> {
-        match self.asks_for_steps {
-            true => Some(self.request_files(Response::FindStep(key.to_string()), 0).await),
-            false => None,
+        if self.asks_for_steps {
+            Some(self.request_files(Response::FindStep(key.to_string()), 0).await)
+        } else {
+            None
         }
     }
 

@@ -21,24 +21,20 @@ const SYMLINK: u32 = 0o120_000;
 pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
     let (cache_from, cache_to) = caches(&start)?;
     let names = start.names.iter().map(|name| reference(name));
-    let urls = start.context_urls.into_iter();
-    let urls = urls.map(|(name, url)| (name, NamedContext::Url(url)));
+    let urls = start.context_urls.into_iter().map(|(name, url)| (name, NamedContext::Url(url)));
     let ulimits = start.ulimits.iter().map(|limit| Ulimit {
         name: limit.name.as_str().into(),
         soft: limit.soft,
         hard: limit.hard,
     });
     let credentials = start.credentials.into_iter().map(|(registry, json)| {
-        let credentials = serde_json::from_slice(&json);
-        let credentials =
-            credentials.map_err(|_| format!("the credentials for {registry} are malformed"));
+        let credentials = serde_json::from_slice(&json)
+            .map_err(|_| format!("the credentials for {registry} are malformed"));
         Ok((registry, credentials?))
     });
     let contexts = start.contexts.into_iter().map(|(name, image)| {
-        let context = match image.is_empty() {
-            true => NamedContext::Files,
-            false => NamedContext::Image(image),
-        };
+        let context =
+            if image.is_empty() { NamedContext::Files } else { NamedContext::Image(image) };
         (name, context)
     });
     Ok(BuildRequest {
@@ -78,7 +74,7 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         cache_from,
         cache_to,
         omits_other_stages: false,
-        shell: start.shell.map(|it| ShellOptions { has_terminal: it.has_terminal }),
+        shell: start.shell.map(|shell| ShellOptions { has_terminal: shell.has_terminal }),
     })
 }
 

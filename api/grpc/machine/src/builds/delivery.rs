@@ -89,7 +89,8 @@ impl Delivery {
     async fn export(&self, client: &RemoteClient, kind: Kind, image: ImageId) -> Result<(), Error> {
         let part = move |data| Response::Export(wire::Export { kind: kind.into(), data });
         let message = move |data| wire::BuildResponse { response: Some(part(data)) };
-        let (builder, images) = (self.builder.clone(), self.images.clone());
+        let builder = self.builder.clone();
+        let images = self.images.clone();
         let sending = send_written(client.responses.clone(), message, move |out| match kind {
             Kind::Files => builder.write_files(image, out),
             Kind::Image | Kind::Cache => {

@@ -28,7 +28,7 @@ impl Streams {
         mut requests: Streaming<ExecRequest>,
         exit_code: ExitCode,
     ) -> Result<Responses<ExecResponse>, Status> {
-        let first = requests.message().await?.and_then(|it| it.request);
+        let first = requests.message().await?.and_then(|message| message.request);
         let Some(Part::Attach(start)) = first else {
             let problem = "the first message must attach to the program";
             return Err(Status::invalid_argument(problem));
@@ -44,8 +44,8 @@ impl Streams {
             let (container, process) = match (running, next_run) {
                 (Some(running), _) => running,
                 (None, Some(run)) => {
-                    let run = run.await;
-                    let run = run.map_err(|_| Status::aborted("the container was removed"))?;
+                    let run =
+                        run.await.map_err(|_| Status::aborted("the container was removed"))?;
                     let process = attach(&run.container, &start).await?;
                     // The program starts now.
                     (run.container.clone(), process)
@@ -67,8 +67,7 @@ impl Streams {
 
 /// Connects to the program of a container.
 async fn attach(container: &Container, start: &StartAttach) -> Result<ExecProcess, Status> {
-    let process = container.attach(start.has_input).await;
-    let process = process.map_err(status::of)?;
+    let process = container.attach(start.has_input).await.map_err(status::of)?;
     if let Some(terminal) = start.terminal {
         // A container that has just exited has no terminal.
         drop(process.resize(size(terminal)));
@@ -106,7 +105,8 @@ async fn send_logs(
 
 /// Reads the next output. Blocks.
 fn read(reader: &mut Reader) -> io::Result<Vec<Event>> {
-    let (mut events, mut size) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut size = 0;
     while size < LOGS_BYTES_MAX
         && let Some(record) = reader.next()?
     {

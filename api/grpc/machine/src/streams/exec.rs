@@ -26,7 +26,7 @@ impl Streams {
         mut requests: Streaming<ExecRequest>,
         exit_code: ExitCode,
     ) -> Result<Response<Responses<ExecResponse>>, Status> {
-        let first = requests.message().await?.and_then(|it| it.request);
+        let first = requests.message().await?.and_then(|message| message.request);
         let Some(Part::Start(start)) = first else {
             let problem = "the first message must start the program";
             return Err(Status::invalid_argument(problem));
@@ -114,7 +114,7 @@ pub(crate) async fn connect(
         let event = tokio::select! {
             event = process.next() => event.map_err(failed)?,
             request = requests.message(), if has_requests && has_room => {
-                match request?.map(|it| it.request) {
+                match request?.map(|request| request.request) {
                     Some(Some(Part::Input(bytes))) => {
                         input_bytes += bytes.len();
                         process.write(&bytes);

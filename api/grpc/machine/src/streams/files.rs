@@ -29,8 +29,11 @@ impl Streams {
         path: String,
     ) -> Result<GetFileResponse, Status> {
         let files = self.api.files(key).await.map_err(status::of)?;
-        let file = files.container().describe_file(path.clone()).await;
-        let file = file.map_err(|error| file_status(&error, key, &path))?;
+        let file = files
+            .container()
+            .describe_file(path.clone())
+            .await
+            .map_err(|error| file_status(&error, key, &path))?;
         Ok(GetFileResponse {
             name: file.name,
             size: file.size,
@@ -63,20 +66,22 @@ impl Streams {
         key: &str,
         mut requests: Streaming<WriteFilesRequest>,
     ) -> Result<WriteFilesResponse, Status> {
-        let first = requests.message().await?.and_then(|it| it.part);
+        let first = requests.message().await?.and_then(|message| message.part);
         let Some(Part::Options(options)) = first else {
             let problem = "the first message must contain the options";
             return Err(Status::invalid_argument(problem));
         };
         let files = self.api.files(key).await.map_err(status::of)?;
         let failed = |error: &Error| file_status(error, key, &options.path);
-        let transfer = files.container().transfer_files(&FileRequest::Write {
-            path: options.path.clone(),
-            keep_owners: options.keep_owners,
-            keep_kinds: options.keep_kinds,
-            owner: options.owner.clone(),
-        });
-        let mut transfer = transfer.map_err(|error| failed(&error))?;
+        let mut transfer = files
+            .container()
+            .transfer_files(&FileRequest::Write {
+                path: options.path.clone(),
+                keep_owners: options.keep_owners,
+                keep_kinds: options.keep_kinds,
+                owner: options.owner.clone(),
+            })
+            .map_err(|error| failed(&error))?;
         let copied = copy(&mut transfer, &mut requests).await;
         let finished = transfer.finish().await.map_err(|error| failed(&error));
         match copied {
@@ -94,8 +99,8 @@ impl Streams {
     ) -> Result<Responses<ListChangesResponse>, Status> {
         let container = self.api.layers(key).await.map_err(status::of)?;
         Ok(respond(&self.connections, |responses| async move {
-            let transfer = container.transfer_files(&FileRequest::Changes);
-            let mut transfer = transfer.map_err(status::of)?;
+            let mut transfer =
+                container.transfer_files(&FileRequest::Changes).map_err(status::of)?;
             let mut begun = Vec::new();
             while let Some(data) = transfer.next().await.map_err(status::of)? {
                 begun.extend(data);

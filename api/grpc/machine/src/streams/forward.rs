@@ -40,13 +40,15 @@ impl Streams {
         key: &str,
         mut requests: Streaming<ForwardRequest>,
     ) -> Result<Responses<ForwardResponse>, Status> {
-        let first = requests.message().await?.and_then(|it| it.request);
+        let first = requests.message().await?.and_then(|message| message.request);
         let Some(Part::Start(StartForward { is_udp, port })) = first else {
             let problem = "the first message must select a port";
             return Err(Status::invalid_argument(problem));
         };
-        let port = u16::try_from(port).ok().filter(|port| *port > 0);
-        let port = port.ok_or_else(|| Status::invalid_argument("a port is between 1 and 65535"))?;
+        let port = u16::try_from(port)
+            .ok()
+            .filter(|port| *port > 0)
+            .ok_or_else(|| Status::invalid_argument("a port is between 1 and 65535"))?;
         let container = self.api.running(key).await.map_err(status::of)?;
         let target = Target {
             network: container.network().map_err(status::of)?,
@@ -145,7 +147,8 @@ impl Target {
 
     /// Addresses at which a program listens on the port.
     async fn addresses(&self) -> Vec<SocketAddr> {
-        let (net, protocol) = (format!("/proc/{}/net", self.pid), self.protocol);
+        let net = format!("/proc/{}/net", self.pid);
+        let protocol = self.protocol;
         let sockets = blocking(move || listening(Path::new(&net), protocol)).await;
         reachable(&sockets, self.port)
     }
@@ -176,7 +179,8 @@ fn family(address: SocketAddr) -> AddressFamily {
 
 /// The addresses of programs that listen on a port, beginning with loopback addresses.
 fn reachable(listening: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
-    let (ipv4, ipv6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
+    let ipv4 = Ipv4Addr::LOCALHOST.into();
+    let ipv6 = Ipv6Addr::LOCALHOST.into();
     let mut addresses = vec![];
     for address in listening.iter().filter(|address| address.port() == port) {
         let ips = match address.ip() {
@@ -264,7 +268,7 @@ async fn transfer_datagrams(
                 }
                 Err(error) => Err(error),
             },
-            request = requests.message(), if has_requests => match request?.map(|it| it.request) {
+            request = requests.message(), if has_requests => match request?.map(|message| message.request) {
                 Some(Some(Part::Data(data))) => socket.send(&data).await.map(drop),
                 Some(Some(Part::Start(_)) | None) => Ok(()),
                 None => {
@@ -312,7 +316,7 @@ mod tests {
             (&["0.0.0.0:54"], &[]),
         ] {
             let listening: Vec<SocketAddr> =
-                listening.iter().map(|it| it.parse().unwrap()).collect();
+                listening.iter().map(|address| address.parse().unwrap()).collect();
             let found: Vec<String> =
                 reachable(&listening, 53).iter().map(SocketAddr::to_string).collect();
             assert_eq!(found, expected, "{listening:?}");

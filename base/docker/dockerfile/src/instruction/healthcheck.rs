@@ -9,8 +9,8 @@ use crate::flags::{Flags, Takes};
 pub(super) fn parse(text: &str) -> Result<Healthcheck, Problem> {
     let (flags, rest) = Flags::split(text);
     let times = ["interval", "timeout", "start-period", "start-interval"];
-    let known = times.iter().chain(&["retries"]);
-    let known: Vec<_> = known.map(|name| (*name, Takes::Value)).collect();
+    let known: Vec<_> =
+        times.iter().chain(&["retries"]).map(|name| (*name, Takes::Value)).collect();
     flags.check(&known)?;
     let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
     let command = command.trim_start();

@@ -154,18 +154,19 @@ impl MountOptions {
     /// Parses `type=cache,target=/root/.cache`, and checks the values without variables.
     fn parse(text: &str) -> Result<Self, String> {
         let mut is_quoted = false;
-        let fields = text.split(|char: char| {
-            is_quoted ^= char == '"';
-            char == ',' && !is_quoted
-        });
-        let fields = fields.map(|field| {
-            let unquoted = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-            let field = unquoted.unwrap_or(field);
-            match field.split_once('=') {
-                Some((key, value)) => (key.trim().to_lowercase(), Some(value.to_owned())),
-                None => (field.trim().to_lowercase(), None),
-            }
-        });
+        let fields = text
+            .split(|char: char| {
+                is_quoted ^= char == '"';
+                char == ',' && !is_quoted
+            })
+            .map(|field| {
+                let unquoted = field.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+                let field = unquoted.unwrap_or(field);
+                match field.split_once('=') {
+                    Some((key, value)) => (key.trim().to_lowercase(), Some(value.to_owned())),
+                    None => (field.trim().to_lowercase(), None),
+                }
+            });
         let options = Self { text: text.to_owned(), fields: fields.collect() };
         if options.source_name().contains('$') {
             let problem = "'from' doesn't support variable expansion, define alias stage instead";

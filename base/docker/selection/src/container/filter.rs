@@ -97,7 +97,8 @@ impl<'a> Selection<'a> {
             let keys = self.filters.values(key);
             keys.map(|key| created(containers, key)).collect()
         };
-        let (before, since) = (created("before")?, created("since")?);
+        let before = created("before")?;
+        let since = created("since")?;
         containers.retain(|container| {
             before.iter().all(|at| container.created < *at)
                 && since.iter().all(|at| container.created > *at)
@@ -297,8 +298,8 @@ mod tests {
         ] {
             let given = crate::parsed(texts);
             let mut all = containers();
-            let selected = Selection::new(&given, true, None);
-            let selected = selected.and_then(|selection| selection.apply(&mut all));
+            let selected =
+                Selection::new(&given, true, None).and_then(|selection| selection.apply(&mut all));
             let ids: String = all.iter().rev().map(|container| &container.id[..1]).collect();
             match (selected, expected) {
                 (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),

@@ -15,7 +15,8 @@ impl NewContainer {
     /// The fields that descriptions repeat. `request` is the body from which it was decoded, which tells a
     /// missing list from an empty one.
     pub fn requested(&self, request: &Map<String, Value>) -> Requested {
-        let (host, none) = (&self.host_config, Map::new());
+        let host = &self.host_config;
+        let none = Map::new();
         let given = get(request, "HostConfig").and_then(Value::as_object);
         let oom_kill = given.and_then(|given| get(given, "OomKillDisable"));
         let given = |name: &str| get(given.unwrap_or(&none), name).filter(|value| !value.is_null());
@@ -69,7 +70,8 @@ impl NewContainer {
 
     /// The fields of `HostConfig` that a description only lacks together with another setting.
     fn rare_host_fields(&self) -> Vec<(&'static str, Value)> {
-        let (host, mut fields) = (&self.host_config, vec![]);
+        let host = &self.host_config;
+        let mut fields = vec![];
         if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
             fields.push(("LogConfig", json!(host.log_config)));
         }

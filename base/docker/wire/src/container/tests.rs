@@ -26,7 +26,7 @@ fn primary_network_is_the_first() {
     ] {
         let body = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": endpoints}});
         let spec = try_spec(body).unwrap();
-        let names: Vec<&str> = spec.networks.iter().map(|it| &*it.network).collect();
+        let names: Vec<&str> = spec.networks.iter().map(|network| &*network.network).collect();
         assert_eq!(
             (&*spec.network_mode.to_string(), &*names.join(" ")),
             (expected_mode, expected),
@@ -50,11 +50,19 @@ fn ports_and_mounts_have_several_forms() {
         },
     }))
     .unwrap();
-    let mounts = spec.task.container.mounts.iter();
-    let mounts: Vec<_> = mounts.map(|it| format!("{} {}", it.kind, it.target)).collect();
+    let mounts: Vec<_> = spec
+        .task
+        .container
+        .mounts
+        .iter()
+        .map(|mount| format!("{} {}", mount.kind, mount.target))
+        .collect();
     assert_eq!(mounts, ["volume /data", "bind /srv", "tmpfs /run", "volume /own"]);
-    let ports: Vec<_> =
-        spec.ports.iter().map(|it| (it.target_port, it.published_port, it.host_ip)).collect();
+    let ports: Vec<_> = spec
+        .ports
+        .iter()
+        .map(|port| (port.target_port, port.published_port, port.host_ip))
+        .collect();
     assert_eq!(ports, [(53, 0, "::1".parse().ok()), (81, 0, None)]);
     assert_eq!(spec.port_ranges[0].last, 8010);
 }

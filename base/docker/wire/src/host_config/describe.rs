@@ -147,13 +147,16 @@ impl HostConfig {
         self.auto_remove = *auto_remove;
         self.privileged = *privileged;
         if *privileged {
-            (self.masked_paths, self.readonly_paths) = (None, None);
+            self.masked_paths = None;
+            self.readonly_paths = None;
         } else if let Some(paths) = system_paths.clone() {
-            (self.masked_paths, self.readonly_paths) = (Some(paths.masked), Some(paths.readonly));
+            self.masked_paths = Some(paths.masked);
+            self.readonly_paths = Some(paths.readonly);
         }
         if let Some(period) = *cpu_period_us {
             let quota = cpu_quota_us(std::mem::take(&mut self.nano_cpus), period);
-            (self.cpu_period, self.cpu_quota) = (period, i64::try_from(quota).unwrap_or(i64::MAX));
+            self.cpu_period = period;
+            self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
         }
         self.pid_mode = pid_mode.to_string();
         if *ipc_mode != IpcMode::Unset {
@@ -210,7 +213,8 @@ fn is_listed(mount: &Mount) -> bool {
 
 /// A mount as `SOURCE:TARGET[:OPTIONS]`, if this form has all its options.
 fn as_bind(mount: &Mount) -> Option<String> {
-    let (bind, volume) = (&mount.bind, &mount.volume);
+    let bind = &mount.bind;
+    let volume = &mount.volume;
     let plain = VolumeOptions { no_copy: volume.no_copy, ..VolumeOptions::default() };
     let fits = match mount.kind {
         MountKind::Bind => bind.create_mountpoint && bind.recursive == BindRecursive::Enabled,
@@ -235,7 +239,8 @@ fn as_bind(mount: &Mount) -> Option<String> {
 }
 
 fn security_options(privileges: &Privileges) -> Vec<String> {
-    let (seccomp, label) = (&privileges.seccomp, &privileges.selinux);
+    let seccomp = &privileges.seccomp;
+    let label = &privileges.selinux;
     let profile = &privileges.apparmor.profile;
     let options = [
         (privileges.no_new_privileges, "no-new-privileges", ""),

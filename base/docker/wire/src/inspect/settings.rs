@@ -43,8 +43,7 @@ impl ContainerDocument {
     pub fn add_local(&mut self, spec: &LocalSpec) {
         self.requested.clone_from(&spec.requested);
         self.host_config.add_local(spec);
-        let ports = spec.exposed_ports.iter();
-        let ports = ports.map(|port| (port.clone(), Empty {}));
+        let ports = spec.exposed_ports.iter().map(|port| (port.clone(), Empty {}));
         self.config.exposed_ports.extend(ports);
         self.config.put_first(&spec.task.container.env);
         self.add_volumes(&spec.task.container);
@@ -71,8 +70,12 @@ impl ContainerDocument {
     fn add_modes(&mut self) {
         let derived = json!(self.host_config);
         let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);
-        let tmpfs = field("Tmpfs").as_object().into_iter().flatten();
-        let tmpfs: Vec<String> = tmpfs.map(|(path, _)| clean_path(path)).collect();
+        let tmpfs: Vec<String> = field("Tmpfs")
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(path, _)| clean_path(path))
+            .collect();
         let mut modes = BTreeMap::new();
         for mount in field("Mounts").as_array().into_iter().flatten() {
             modes.insert(clean_path(mount["Target"].as_str().unwrap_or_default()), "");

@@ -64,7 +64,8 @@ fn request() -> Value {
 
 #[test]
 fn description_has_the_requested_fields() {
-    let (body, described) = (request(), inspect(&create(request())));
+    let body = request();
+    let described = inspect(&create(request()));
     for (name, value) in body.as_object().unwrap() {
         if name != "HostConfig" {
             assert_eq!(&described["Config"][name], value, "{name}");

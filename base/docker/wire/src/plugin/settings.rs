@@ -37,7 +37,8 @@ impl Settings {
     /// The defaults of a plugin.
     pub fn of(config: &Config) -> Self {
         let variables = config.env.iter();
-        let env = variables.filter_map(|it| Some(format!("{}={}", it.name, it.value.as_ref()?)));
+        let env = variables
+            .filter_map(|variable| Some(format!("{}={}", variable.name, variable.value.as_ref()?)));
         Self {
             args: config.args.value.clone(),
             devices: config.linux.devices.clone(),
@@ -84,7 +85,7 @@ impl Settings {
             Target::Variable => {
                 let start = format!("{name}=");
                 let variable = format!("{start}{value}");
-                match self.env.iter_mut().find(|it| it.starts_with(&start)) {
+                match self.env.iter_mut().find(|variable| variable.starts_with(&start)) {
                     Some(known) => *known = variable,
                     None => self.env.push(variable),
                 }
@@ -94,8 +95,8 @@ impl Settings {
                 self.args = value.split_whitespace().map(str::to_owned).collect();
                 None
             }
-            Target::Mount(index) => self.mounts.get_mut(index).map(|it| &mut it.source),
-            Target::Device(index) => self.devices.get_mut(index).map(|it| &mut it.path),
+            Target::Mount(index) => self.mounts.get_mut(index).map(|mount| &mut mount.source),
+            Target::Device(index) => self.devices.get_mut(index).map(|device| &mut device.path),
         };
         if let Some(path) = path {
             *path = Some(value.to_owned());
@@ -105,12 +106,19 @@ impl Settings {
 
 /// The names that the author of a plugin lets users set.
 fn settable(config: &Config) -> Vec<(&str, Target)> {
-    let variables = config.env.iter();
-    let variables = variables.map(|it| (&it.name, &it.settable, Target::Variable));
-    let mounts = config.mounts.iter().enumerate();
-    let mounts = mounts.map(|(index, it)| (&it.name, &it.settable, Target::Mount(index)));
-    let devices = config.linux.devices.iter().enumerate();
-    let devices = devices.map(|(index, it)| (&it.name, &it.settable, Target::Device(index)));
+    let variables =
+        config.env.iter().map(|variable| (&variable.name, &variable.settable, Target::Variable));
+    let mounts = config
+        .mounts
+        .iter()
+        .enumerate()
+        .map(|(index, mount)| (&mount.name, &mount.settable, Target::Mount(index)));
+    let devices = config
+        .linux
+        .devices
+        .iter()
+        .enumerate()
+        .map(|(index, device)| (&device.name, &device.settable, Target::Device(index)));
     let arguments = (&config.args.name, &config.args.settable, Target::Arguments);
     let all = variables.chain(mounts).chain(devices).chain([arguments]);
     all.filter(|(_, fields, target)| fields.iter().any(|field| field == target.field()))

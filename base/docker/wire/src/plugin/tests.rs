@@ -51,7 +51,7 @@ fn unusable_configurations_are_refused_with_the_reason() {
 #[test]
 fn each_access_to_the_node_is_a_privilege() {
     let privileges = parse("ipchost", json!(true)).unwrap().privileges();
-    let line = |it: &Privilege| format!("{} {}", it.name, it.value.join(","));
+    let line = |privilege: &Privilege| format!("{} {}", privilege.name, privilege.value.join(","));
     let expected = [
         "network host",
         "host ipc namespace true",
@@ -61,7 +61,7 @@ fn each_access_to_the_node_is_a_privilege() {
     ];
     assert_eq!(privileges.iter().map(line).collect::<Vec<_>>(), expected);
     let mut granted = privileges.clone();
-    assert!(privileges.iter().all(|it| it.is_among(&granted)));
+    assert!(privileges.iter().all(|privilege| privilege.is_among(&granted)));
     granted[4].value.pop();
     assert!(!privileges[4].is_among(&granted));
 }

@@ -163,8 +163,8 @@ mod tests {
     }
 
     fn created(request: &Value) -> StoredSpec {
-        let (wire, mut spec) =
-            (convert::<ServiceSpec>(request.clone()).unwrap(), StoredSpec::default());
+        let wire = convert::<ServiceSpec>(request.clone()).unwrap();
+        let mut spec = StoredSpec::default();
         wire.apply_as_written(request.as_object().unwrap(), &mut spec).unwrap();
         spec
     }
@@ -193,7 +193,8 @@ mod tests {
     #[test]
     fn inserted_defaults_are_no_change() {
         let spec = created(&request());
-        let (answer, mut updated) = (shown(&spec, true), spec.clone());
+        let answer = shown(&spec, true);
+        let mut updated = spec.clone();
         convert::<ServiceSpec>(answer).unwrap().apply(&mut updated).unwrap();
         assert_eq!(updated, spec);
     }

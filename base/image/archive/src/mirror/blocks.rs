@@ -42,7 +42,8 @@ impl Blocks {
         // A long write sets the time of the file at its start. This call waits for its end, which reading does not.
         next_data(file, 0)?;
         let mut before = before.iter().peekable();
-        let (mut blocks, mut offset) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut offset = 0;
         loop {
             if has_holes {
                 // A hole in the place of an earlier block is sent as zeroes.

@@ -97,7 +97,8 @@ pub(super) enum Part<'a> {
 }
 
 pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<Part<'a>> {
-    let (offset, number) = (get(input)?, get(input)?);
+    let offset = get(input)?;
+    let number = get(input)?;
     if offset == NO_BLOCK {
         return Ok(Part::Size(number));
     }
@@ -145,7 +146,8 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
     }
     let [kind, major, minor, mode, uid, gid, nanos] = numbers;
     let secs = get(input)?.cast_signed();
-    let (path, target) = (get_text(input)?, get_text(input)?);
+    let path = get_text(input)?;
+    let target = get_text(input)?;
     let kind = match kind {
         0 => Kind::File,
         1 => Kind::Hardlink { target },
@@ -156,9 +158,11 @@ fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
         6 => Kind::Fifo,
         _ => return Err(invalid("type of file")),
     };
-    let (mut xattrs, mut bytes) = (BTreeMap::new(), 0);
+    let mut xattrs = BTreeMap::new();
+    let mut bytes = 0;
     for _ in 0..get(input)? {
-        let (name, value) = (get_text(input)?, get_text(input)?);
+        let name = get_text(input)?;
+        let value = get_text(input)?;
         bytes += size_of::<[Vec<u8>; 2]>() + name.len() + value.len();
         if bytes > XATTRS_BYTES_MAX || !crate::xattrs::is_of_file(&name) {
             return Err(invalid("extended attribute"));

@@ -29,12 +29,13 @@ impl Receiver {
 
     /// Applies the next pass.
     pub fn pass(&mut self, input: &mut impl Read) -> Result<(), Error> {
-        let (Self { creator, writer }, (queue, batches)) = (self, Queue::new());
+        let Self { creator, writer } = self;
+        let (queue, batches) = Queue::new();
         std::thread::scope(|scope| {
             let builder = std::thread::Builder::new().name("volume writer".to_owned());
-            let writing = builder.spawn_scoped(scope, || writer.run(batches));
-            let writing =
-                writing.map_err(|error| Error::file("write", Path::new(&creator.what), error))?;
+            let writing = builder
+                .spawn_scoped(scope, || writer.run(batches))
+                .map_err(|error| Error::file("write", Path::new(&creator.what), error))?;
             let created = creator.pass(input, queue);
             writing.join().unwrap_or_else(|panic| resume_unwind(panic)).and(created)
         })

@@ -213,7 +213,8 @@ fn is_same_file(directory: &Node, sent: &Sent) -> bool {
 /// The kind of a symbolic link, device or named pipe.
 fn special_kind(node: &Node) -> io::Result<Kind> {
     let device = node.stat().st_rdev;
-    let (major, minor) = (major(device), minor(device));
+    let major = major(device);
+    let minor = minor(device);
     Ok(match node.kind() {
         FileType::Symlink => {
             Kind::Symlink { target: readlinkat(node, c"", Vec::new())?.into_bytes() }

@@ -127,7 +127,8 @@ fn only_changed_blocks_are_sent() {
 #[test]
 fn copy_keeps_holes_and_follows_attributes() {
     let mut mirror = Mirror::new();
-    let (path, copy) = (mirror.from.join("table"), mirror.dir.path().join("to/table"));
+    let path = mirror.from.join("table");
+    let copy = mirror.dir.path().join("to/table");
     File::create(&path).unwrap().write_all_at(b"end", 8 << 20).unwrap();
     setxattr(&path, "user.old", b"1", XattrFlags::empty()).unwrap();
     mirror.pass();

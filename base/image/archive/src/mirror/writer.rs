@@ -81,7 +81,8 @@ impl Writer {
         let failed =
             |error: io::Error| Error::file("write a file of", Path::new(&self.what), error);
         // Each pass begins with the real key.
-        let (mut blocks, mut open) = (Blocks::new(&[0; 16]), None);
+        let mut blocks = Blocks::new(&[0; 16]);
+        let mut open = None;
         for step in batches.into_iter().flatten() {
             match step {
                 Step::Begin(key) => blocks = Blocks::new(&key),

@@ -31,7 +31,8 @@ fn unpack(archive: &[u8], into: &Path, owners: Option<Ids>) -> Result<(), crate:
 #[test]
 fn extracted_files_are_equal() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     std::fs::create_dir_all(from.join("sub")).unwrap();
     std::fs::create_dir(&to).unwrap();
     let long = format!("sub/{}", "long".repeat(60));
@@ -54,8 +55,10 @@ fn extracted_files_are_equal() {
     unpack(&archive, &to, None).unwrap();
     let new = to.join("new");
     for path in [Path::new("sub"), long.as_ref(), bytes, "same".as_ref(), "sparse".as_ref()] {
-        let (before, after) = (from.join(path), new.join(path));
-        let (before, after) = (before.metadata().unwrap(), after.metadata().unwrap());
+        let before = from.join(path);
+        let after = new.join(path);
+        let before = before.metadata().unwrap();
+        let after = after.metadata().unwrap();
         assert_eq!(before.mode(), after.mode(), "{path:?}");
         assert_eq!(before.mtime(), after.mtime(), "{path:?}");
         if before.is_file() {
@@ -95,7 +98,8 @@ fn gnu_tar_extracts_sparse_files() {
     let exact = packer.exact(&open(&from)).unwrap();
     for archive in [pack(b".", &from), exact] {
         assert!(archive.len() < 1 << 20, "holes are not written");
-        let (to, path) = (tempfile::tempdir().unwrap(), dir.path().join("archive"));
+        let to = tempfile::tempdir().unwrap();
+        let path = dir.path().join("archive");
         std::fs::write(&path, archive).unwrap();
         let mut command = std::process::Command::new("tar");
         command.arg("-xf").arg(&path).arg("-C").arg(to.path());
@@ -111,7 +115,8 @@ fn gnu_tar_extracts_sparse_files() {
 #[test]
 fn copies_replace_only_files_of_the_same_kind() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     std::fs::create_dir_all(from.join("x")).unwrap();
     std::fs::create_dir_all(to.join("f")).unwrap();
     std::fs::write(from.join("f"), "new").unwrap();
@@ -133,7 +138,8 @@ fn copies_replace_only_files_of_the_same_kind() {
 #[test]
 fn links_in_an_archive_do_not_lead_out_of_the_destination() {
     let dir = tempfile::tempdir().unwrap();
-    let (outside, to) = (dir.path().join("outside"), dir.path().join("to"));
+    let outside = dir.path().join("outside");
+    let to = dir.path().join("to");
     std::fs::create_dir(&outside).unwrap();
     std::fs::create_dir(&to).unwrap();
     for target in ["../outside", outside.to_str().unwrap()] {

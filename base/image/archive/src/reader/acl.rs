@@ -17,8 +17,8 @@ pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(text);
     let lines = text.lines().filter_map(|line| line.split('#').next());
     let texts = lines.flat_map(|line| line.split(',')).map(str::trim);
-    let entries = texts.filter(|text| !text.is_empty()).map(entry);
-    let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
+    let mut entries =
+        texts.filter(|text| !text.is_empty()).map(entry).collect::<Result<Vec<_>, _>>()?;
     if entries.is_empty() {
         return Ok(vec![]);
     }

@@ -8,7 +8,8 @@ pub(super) fn checksum_is_right(header: &tar::Header) -> bool {
     let Some(written) = signed_number(&header.as_old().cksum) else {
         return false;
     };
-    let (mut unsigned, mut signed) = (0_i64, 0_i64);
+    let mut unsigned = 0_i64;
+    let mut signed = 0_i64;
     for (at, &byte) in header.as_bytes().iter().enumerate() {
         let byte = if CHECKSUM_AT.contains(&at) { b' ' } else { byte };
         unsigned += i64::from(byte);

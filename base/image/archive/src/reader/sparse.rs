@@ -27,7 +27,8 @@ impl Sparse {
     /// Returns `None` if the parts are not in order or do not match the sizes. `stored` is the size
     /// of the data in the archive.
     fn new(mut parts: Vec<(u64, u64)>, size: u64, stored: u64) -> Option<Self> {
-        let (mut end, mut data) = (0, 0);
+        let mut end = 0;
+        let mut data = 0;
         for &(offset, bytes) in &parts {
             if offset < end {
                 return None;

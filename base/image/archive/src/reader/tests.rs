@@ -171,8 +171,11 @@ fn sparse_files() -> Vec<Vec<u8>> {
     }
     old.set_cksum();
     let extended = |records: &[(&str, &str)], data: &[u8]| {
-        let records = records.iter().map(|(key, value)| record(key, value.as_bytes()));
-        let records = records.collect::<Vec<_>>().concat();
+        let records = records
+            .iter()
+            .map(|(key, value)| record(key, value.as_bytes()))
+            .collect::<Vec<_>>()
+            .concat();
         [
             block(&header(b'x', "pax", records.len() as u64), &records),
             block(&header(b'0', "GNUSparseFile.1/file", data.len() as u64), data),

@@ -166,8 +166,8 @@ impl Tree {
         if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
             return Err(self.bad_entry(&entry.path, "is a hard link to a directory"));
         }
-        let dir = self.current().try_clone_to_owned();
-        let dir = dir.map_err(|e| Error::file("open", &self.path, e))?;
+        let dir =
+            self.current().try_clone_to_owned().map_err(|e| Error::file("open", &self.path, e))?;
         self.enter(parents)?;
         let existing = rustix::fs::statat(self.current(), name, NO_FOLLOW);
         if existing.is_ok_and(|e| e.st_ino == stat.st_ino && e.st_dev == stat.st_dev) {

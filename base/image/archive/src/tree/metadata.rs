@@ -52,9 +52,10 @@ impl Tree {
         let change_owner = |stat: rustix::fs::Stat| {
             let now = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
             // Even the same owner would write the inode.
-            match (uid.unwrap_or(now.0), gid.unwrap_or(now.1)) == now {
-                true => Ok(()),
-                false => rustix::fs::fchown(file, uid, gid),
+            if (uid.unwrap_or(now.0), gid.unwrap_or(now.1)) == now {
+                Ok(())
+            } else {
+                rustix::fs::fchown(file, uid, gid)
             }
         };
         rustix::fs::fstat(file)
@@ -136,7 +137,9 @@ impl Tree {
         match (ids.on_disk(entry.uid), ids.on_disk(entry.gid)) {
             (Some(uid), Some(gid)) => Ok((Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))),
             _ => {
-                let (uid, gid, last) = (entry.uid, entry.gid, ids.count - 1);
+                let uid = entry.uid;
+                let gid = entry.gid;
+                let last = ids.count - 1;
                 let reason = format!("belongs to {uid}:{gid}, but the IDs here are 0 to {last}");
                 Err(self.bad_entry(&entry.path, &reason))
             }

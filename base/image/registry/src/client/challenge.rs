@@ -24,8 +24,8 @@ pub(crate) struct Bearer {
 impl Challenge {
     /// The best supported challenge: tokens before passwords.
     pub(crate) fn select(headers: &HeaderMap) -> Option<Self> {
-        let values = headers.get_all(WWW_AUTHENTICATE).iter();
-        let values = values.filter_map(|value| value.to_str().ok());
+        let values =
+            headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let schemes: Vec<_> = values.flat_map(parse).collect();
         let bearer = schemes.iter().find_map(|(scheme, parameters)| {
             let get = |name: &str| {

@@ -247,8 +247,9 @@ fn is_loopback(ip: &IpAddr) -> bool {
 }
 
 async fn resolve(host: &str) -> Result<Vec<IpAddr>, Failure> {
-    let found = tokio::net::lookup_host((host, 0)).await;
-    let found = found.map_err(|e| Failure::temporary(format!("cannot resolve {host}: {e}")))?;
+    let found = tokio::net::lookup_host((host, 0))
+        .await
+        .map_err(|e| Failure::temporary(format!("cannot resolve {host}: {e}")))?;
     Ok(found.map(|address| address.ip()).collect())
 }
 

@@ -202,8 +202,8 @@ async fn read(
     limit: Limit,
 ) -> Result<Vec<u8>, Error> {
     let name = response.url.origin.to_string();
-    let content = response.read(limit.len).await;
-    let content = content.map_err(|failure| access.unreachable(&name, failure))?;
+    let content =
+        response.read(limit.len).await.map_err(|failure| access.unreachable(&name, failure))?;
     content.ok_or_else(|| Error::TooLarge {
         what: limit.what,
         subject: access.subject.clone(),

@@ -61,9 +61,10 @@ impl Client {
     ) -> Result<RemoteFile, FileError> {
         let failed = |reason: &str| FileError::Other(reason.to_owned());
         let first = Url::parse(url).ok_or_else(|| failed("the URL is invalid"))?;
-        let authorization = authorization.map(HeaderValue::from_str).transpose();
-        let authorization =
-            authorization.map_err(|_| failed("the authorization is not a valid header"))?;
+        let authorization = authorization
+            .map(HeaderValue::from_str)
+            .transpose()
+            .map_err(|_| failed("the authorization is not a valid header"))?;
         let transport = &self.inner.session.transport;
         let mut rules = Rules {
             tls: transport.connector.system_tls.clone(),
@@ -79,8 +80,8 @@ impl Client {
                 let header = authorization.clone().map(|value| (AUTHORIZATION, value));
                 request.headers.extend(header);
             }
-            let response = Box::pin(transport.send(&request, &rules)).await;
-            let response = response.map_err(FileError::of)?;
+            let response =
+                Box::pin(transport.send(&request, &rules)).await.map_err(FileError::of)?;
             let Some(next) = redirect(&Method::GET, &response, false) else {
                 return if response.status.is_success() {
                     Ok(RemoteFile(response))

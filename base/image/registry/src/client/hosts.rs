@@ -111,11 +111,14 @@ impl HostOptions<'_> {
             Some(server) => base_url(server, &file.settings, &path)?,
             None => own.clone(),
         };
-        let sections = file.hosts.iter().map(|(url, settings)| {
-            let url = base_url(url, settings, &path)?;
-            Ok((url, settings))
-        });
-        let sections: Vec<Section<'_>> = sections.collect::<Result<_, Error>>()?;
+        let sections: Vec<Section<'_>> = file
+            .hosts
+            .iter()
+            .map(|(url, settings)| {
+                let url = base_url(url, settings, &path)?;
+                Ok((url, settings))
+            })
+            .collect::<Result<_, Error>>()?;
         let registry = self.registry(domain, &file, &server, &sections, &dir)?;
         let mut hosts = Vec::new();
         for (url, settings) in sections {
@@ -207,7 +210,8 @@ impl HostOptions<'_> {
         for settings in settings {
             certificates.add_settings(dir, settings)?;
         }
-        let (mut headers, mut timeout) = (HeaderMap::new(), self.connect_timeout);
+        let mut headers = HeaderMap::new();
+        let mut timeout = self.connect_timeout;
         for settings in settings.iter().rev() {
             headers.extend(settings.headers().map_err(invalid)?);
             timeout = settings.dial_timeout().map_err(invalid)?.unwrap_or(timeout);
@@ -240,8 +244,7 @@ fn base_url(text: &str, settings: &HostSettings, path: &Path) -> Result<Url, Err
     } else {
         Url::parse(&format!("https://{text}"))
     };
-    let url = url.filter(|url| !url.path.contains('?'));
-    let mut url = url.ok_or_else(|| Error::Settings {
+    let mut url = url.filter(|url| !url.path.contains('?')).ok_or_else(|| Error::Settings {
         path: path.to_owned(),
         reason: format!("`{text}` is not the URL of a registry"),
     })?;

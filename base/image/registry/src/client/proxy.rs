@@ -175,8 +175,8 @@ impl Proxy {
     {
         const HEAD_LEN_MAX: usize = 16 << 10;
         let host = target.host_and_port();
-        let authorization = self.authorization();
-        let authorization = authorization.map(|value| format!("Proxy-Authorization: {value}\r\n"));
+        let authorization =
+            self.authorization().map(|value| format!("Proxy-Authorization: {value}\r\n"));
         let request = format!(
             "CONNECT {host} HTTP/1.1\r\nHost: {host}\r\n{}\r\n",
             authorization.unwrap_or_default()

@@ -214,7 +214,8 @@ impl Sources {
             Error::Unreachable { .. } if !self.is_mirror_alive => MIRROR_PAUSE,
             _other => Duration::ZERO,
         };
-        let (transport, id) = (&self.transport, mirror.id());
+        let transport = &self.transport;
+        let id = mirror.id();
         transport.failed_mirrors.set(&id, pause);
         if error.is_not_found() {
             return;
@@ -270,7 +271,8 @@ mod tests {
     async fn pauses_hold_all_requests_to_a_server() {
         let pauses = Pauses::default();
         let origin = |port| Origin::parse(true, &format!("reg.example:{port}")).expect("valid");
-        let (paused, other) = (origin(1), origin(2));
+        let paused = origin(1);
+        let other = origin(2);
         let start = Instant::now();
         assert!(pauses.set(&paused, Duration::from_secs(9)));
         assert!(!pauses.set(&paused, Duration::from_secs(3)));

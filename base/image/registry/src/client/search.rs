@@ -99,8 +99,7 @@ impl Client {
         };
         let mut found = Vec::new();
         let add = |page: Catalog| {
-            let names = page.repositories.into_iter();
-            let names = names.filter(|name| name.contains(text));
+            let names = page.repositories.into_iter().filter(|name| name.contains(text));
             found.extend(names.map(|name| FoundRepository { name, ..FoundRepository::default() }));
             found.len() < count_max
         };

@@ -36,7 +36,8 @@ impl Session {
             let response = self.follow(host, access, request, Some(&token.header)).await?;
             return self.accept(host, access, response, true).await;
         }
-        let (transport, tokens) = (&self.transport, &self.tokens);
+        let transport = &self.transport;
+        let tokens = &self.tokens;
         let known = tokens.challenge(host, access);
         let first = match &known {
             Some(known) => tokens.authorize(transport, host, access, known, None).await?,
@@ -166,8 +167,7 @@ pub(super) fn redirect(
 /// A URL in a response. A server with HTTPS must not refer to one without, unless `may_be_plain` is
 /// set.
 pub(crate) fn referred(base: &Url, location: &str, may_be_plain: bool) -> Result<Url, String> {
-    let url = base.join(location);
-    let url = url.ok_or_else(|| "it refers to an invalid URL".to_owned())?;
+    let url = base.join(location).ok_or_else(|| "it refers to an invalid URL".to_owned())?;
     if base.origin.https && !url.origin.https && !may_be_plain {
         return Err(format!("it refers to {}, which does not use HTTPS", url.origin));
     }
@@ -181,7 +181,8 @@ mod tests {
     #[test]
     fn references_leave_https_only_with_permission() {
         let url = |text| Url::parse(text).expect("a valid URL");
-        let (https, plain) = (url("https://reg.example/v2/a"), url("http://reg.example/v2/a"));
+        let https = url("https://reg.example/v2/a");
+        let plain = url("http://reg.example/v2/a");
         assert!(referred(&https, "http://cdn.example/a", false).is_err());
         assert!(referred(&https, "http://cdn.example/a", true).is_ok());
         assert!(referred(&https, "//cdn.example/a", false).is_ok_and(|url| url.origin.https));

@@ -84,7 +84,9 @@ async fn tokens_are_fetched_once() {
         })
     })
     .await;
-    let (client, image, alice) = (client(), image(&server), alice());
+    let client = client();
+    let image = image(&server);
+    let alice = alice();
     let descriptor = client.resolve(&image, Some(&alice)).await.expect("resolved");
     assert_eq!(descriptor, blob(CONTENT));
     let content = client.manifest(&image, &descriptor, Some(&alice)).await;
@@ -178,7 +180,9 @@ async fn foreign_upload_locations_get_no_credentials() {
     .await;
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), "blob").expect("written");
-    let (image, blob, alice) = (image(&server), blob("blob"), alice());
+    let image = image(&server);
+    let blob = blob("blob");
+    let alice = alice();
     let sent = std::sync::atomic::AtomicU64::new(0);
     let progress = |bytes| sent.store(bytes, std::sync::atomic::Ordering::Relaxed);
     let client = client();
@@ -201,7 +205,8 @@ async fn documents_have_limits() {
         }
     })
     .await;
-    let (client, image) = (client(), image(&server));
+    let client = client();
+    let image = image(&server);
     let error = client.manifest(&image, &blob("x"), None).await;
     assert!(matches!(error, Err(Error::TooLarge { limit: 4_194_304, .. })), "{error:?}");
     let error = client.document(&image, &blob("short"), None).await;
@@ -270,7 +275,9 @@ async fn plain_registries_use_the_proxy_with_complete_urls() {
 #[test]
 fn operations_can_move_between_threads() {
     fn check(_: impl Send) {}
-    let (client, image, blob) = (client(), "web".parse().expect("valid"), blob("x"));
+    let client = client();
+    let image = "web".parse().expect("valid");
+    let blob = blob("x");
     check(client.resolve(&image, None));
     check(client.manifest(&image, &blob, None));
     check(async { client.download(&image, &blob, None).chunk().await });
@@ -303,9 +310,8 @@ async fn repositories_are_found_in_both_protocols() {
         })
         .await;
         let registry = server.address.to_string();
-        let found = client().search(&registry, "a b", 2, None).await;
-        let found = found.expect("found");
-        let names: Vec<&str> = found.iter().map(|it| &*it.name).collect();
+        let found = client().search(&registry, "a b", 2, None).await.expect("found");
+        let names: Vec<&str> = found.iter().map(|hit| &*hit.name).collect();
         if has_search {
             assert_eq!(names, ["a b"]);
             assert_eq!((found[0].star_count, found[0].is_official), (5, true));

@@ -213,7 +213,8 @@ impl Exchange<'_> {
         scopes: &[String],
         is_login: bool,
     ) -> Result<Grant, Error> {
-        let (host, access) = (self.host, self.access);
+        let host = self.host;
+        let access = self.access;
         let invalid = |reason: String| access.invalid(host, reason);
         let realm = realm(&self.bearer.realm, &self.challenged.registry).map_err(invalid)?;
         let rules = if realm.origin.host == host.url.origin.host {
@@ -226,9 +227,11 @@ impl Exchange<'_> {
         let name = format!("{} (token server {})", host.url.origin, request.url.origin);
         let response = response.map_err(|failure| access.unreachable(&name, failure))?;
         let status = response.status;
-        let content = response.read(RESPONSE_LEN_MAX).await;
-        let content = content.map_err(|failure| access.unreachable(&name, failure))?;
-        let content = content.unwrap_or_default();
+        let content = response
+            .read(RESPONSE_LEN_MAX)
+            .await
+            .map_err(|failure| access.unreachable(&name, failure))?
+            .unwrap_or_default();
         if status.is_success() {
             let grant = serde_json::from_slice(&content);
             return grant.map_err(|_| invalid("the token server sent no token".to_owned()));
@@ -286,8 +289,10 @@ impl Exchange<'_> {
 fn realm(realm: &str, registry: &Origin) -> Result<Url, String> {
     let base = Url { origin: registry.clone(), path: "/".to_owned() };
     let shown = oci::printable(realm.as_bytes());
-    let url = base.join(realm).filter(|_| realm.contains("://"));
-    let url = url.ok_or_else(|| format!("the token server `{shown}` has no valid URL"))?;
+    let url = base
+        .join(realm)
+        .filter(|_| realm.contains("://"))
+        .ok_or_else(|| format!("the token server `{shown}` has no valid URL"))?;
     let is_own_host = url.origin.host == registry.host;
     if url.origin.https || !registry.https && is_own_host {
         Ok(url)

@@ -161,8 +161,9 @@ impl Transport {
                 return response.map_err(|(failure, _)| failure);
             }
         }
-        let connection = timeout(rules.timeout, self.connect(origin, rules)).await;
-        let connection = connection.map_err(|_| Failure::temporary("connection timed out"))??;
+        let connection = timeout(rules.timeout, self.connect(origin, rules))
+            .await
+            .map_err(|_| Failure::temporary("connection timed out"))??;
         let response = self.send_on(connection, &key, request).await;
         response.map_err(|(failure, _)| {
             self.connector.forget_plain(origin);
@@ -201,8 +202,9 @@ impl Transport {
         key: &PoolKey,
         request: &Request,
     ) -> Result<Response, (Failure, bool)> {
-        let message = self.message(&connection, request);
-        let message = message.map_err(|e| (Failure::permanent(e.to_string()), false))?;
+        let message = self
+            .message(&connection, request)
+            .map_err(|e| (Failure::permanent(e.to_string()), false))?;
         let response = connection.sender.send_request(message);
         let mut limits = self.timeouts;
         // Caches have a blob of which they have sent a part.
@@ -210,8 +212,11 @@ impl Transport {
         if is_first {
             limits.response = limits.blob;
         }
-        let response = request.content.watch(response, &limits).await;
-        let response = response.map_err(|()| (Failure::temporary("no response"), false))?;
+        let response = request
+            .content
+            .watch(response, &limits)
+            .await
+            .map_err(|()| (Failure::temporary("no response"), false))?;
         let (head, body) = response.map_err(|e| (e.into(), true))?.into_parts();
         if let Some(pause) = retry_after(head.status, &head.headers) {
             self.pauses.set(&key.origin, pause);
@@ -325,9 +330,11 @@ impl Response {
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             let limit = self.first_timeout.take().unwrap_or(self.idle_timeout);
-            let frame = timeout(limit, self.body.frame()).await;
-            let frame = frame.map_err(|_| Failure::temporary("the transfer made no progress"))?;
-            let Some(frame) = frame.transpose()? else {
+            let Some(frame) = timeout(limit, self.body.frame())
+                .await
+                .map_err(|_| Failure::temporary("the transfer made no progress"))?
+                .transpose()?
+            else {
                 self.release();
                 return Ok(None);
             };

@@ -107,7 +107,8 @@ impl Client {
         bytes: &[u8],
         credentials: Option<&Credentials>,
     ) -> Result<(), Error> {
-        let (access, digest) = (Access::push(image, credentials), Digest::of(bytes));
+        let access = Access::push(image, credentials);
+        let digest = Digest::of(bytes);
         let mut sources = self.sources(&access, Purpose::Registry)?;
         loop {
             let host = sources.host();
@@ -233,8 +234,7 @@ impl Client {
         digest: Digest,
         content: Content,
     ) -> Result<(), Error> {
-        let url = upload_url(session, digest);
-        let url = url.map_err(|reason| access.invalid(host, reason))?;
+        let url = upload_url(session, digest).map_err(|reason| access.invalid(host, reason))?;
         let is_own = is_registry(host, &url.origin);
         let mut request = Request::new(Method::PUT, url);
         let octets = HeaderValue::from_static("application/octet-stream");
@@ -278,8 +278,8 @@ async fn with_progress<T>(
 
 /// Where the blob goes: the `Location` of the session, with the digest in the query.
 fn upload_url(session: &Response, digest: Digest) -> Result<Url, String> {
-    let location = session.header(LOCATION);
-    let location = location.ok_or_else(|| "it did not say where to upload".to_owned())?;
+    let location =
+        session.header(LOCATION).ok_or_else(|| "it did not say where to upload".to_owned())?;
     let digest = encode_query(&[("digest", &digest.to_string())]);
     Ok(referred(&session.url, location, false)?.with_query(&digest))
 }
@@ -290,7 +290,8 @@ async fn check_file(content: &FileContent) -> Result<(), Error> {
     if metadata.len() == content.size {
         return Ok(());
     }
-    let (actual, expected) = (metadata.len(), content.size);
+    let actual = metadata.len();
+    let expected = content.size;
     let message = format!("it has {actual} bytes, but the manifest says {expected}");
     Err(failed(std::io::Error::other(message)))
 }

@@ -107,7 +107,8 @@ impl Url {
         }
         if location.contains("://") {
             let mut url = Self::parse(location)?;
-            let (own, other) = (&self.origin, &url.origin);
+            let own = &self.origin;
+            let other = &url.origin;
             let is_own_port = [own.port, default_port(false)].contains(&other.port);
             if own.https && !other.https && own.host == other.host && is_own_port {
                 url.origin = own.clone();

@@ -151,7 +151,7 @@ fn exchange(child: &mut Child, input: &str) -> io::Result<(ExitStatus, Zeroizing
         // The receiver is gone after a timeout.
         let _ = sender.send(result.map(|_| output));
     });
-    let output = receiver.recv_timeout(TIMEOUT);
-    let output = output.map_err(|_| io::Error::from(ErrorKind::TimedOut))??;
+    let output =
+        receiver.recv_timeout(TIMEOUT).map_err(|_| io::Error::from(ErrorKind::TimedOut))??;
     Ok((child.wait()?, output))
 }

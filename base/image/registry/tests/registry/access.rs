@@ -143,8 +143,9 @@ async fn open_registries_receive_no_password() {
 #[tokio::test]
 async fn other_hosts_cannot_request_the_password() {
     let thief =
-        Registry::start(Settings { listen: ([127, 0, 0, 2], 0).into(), ..Settings::default() });
-    let thief = thief.await.unwrap();
+        Registry::start(Settings { listen: ([127, 0, 0, 2], 0).into(), ..Settings::default() })
+            .await
+            .unwrap();
     for realm in [format!("http://{}/token", thief.host()), "ftp://x".to_owned(), String::new()] {
         let settings = Settings { realm: Some(realm.clone()), ..bearer() };
         let fixture = Fixture::with(settings).await;

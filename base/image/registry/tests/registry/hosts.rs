@@ -29,7 +29,8 @@ impl Hub {
 
     async fn with(options: Options) -> Self {
         let start = |auth| Registry::start(Settings { auth, ..Settings::default() });
-        let (hub, mirror) = (start(Auth::Basic).await.unwrap(), start(Auth::None).await.unwrap());
+        let hub = start(Auth::Basic).await.unwrap();
+        let mirror = start(Auth::None).await.unwrap();
         for registry in [&hub, &mirror] {
             registry.push("library/web", "latest", &image());
         }
@@ -142,12 +143,13 @@ async fn errors_of_mirrors_are_shown_until_their_settings_are_corrected() {
 
 #[tokio::test]
 async fn registries_with_a_section_receive_credentials() {
-    let registry = Registry::start(Settings { auth: Auth::Basic, ..Settings::default() });
-    let registry = registry.await.unwrap();
+    let registry =
+        Registry::start(Settings { auth: Auth::Basic, ..Settings::default() }).await.unwrap();
     registry.push("library/web", "latest", &image());
     let settings = TempDir::new().unwrap();
     let client = Client::new(Options { host_dirs: vec![settings.path().to_owned()], ..options() });
-    let (host, alice) = (registry.host(), alice());
+    let host = registry.host();
+    let alice = alice();
     let section = format!("[host.\"http://{host}\"]\ncapabilities = [\"pull\", \"resolve\"]\n");
     let image = format!("{host}/library/web").parse().unwrap();
     for server in [
@@ -210,9 +212,10 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
     let registry = Registry::start(Settings {
         tls: Some(Tls { identity: Identity::self_signed("127.0.0.1"), client_ca: None }),
         ..Settings::default()
-    });
-    let (registry, storage) =
-        (registry.await.unwrap(), Registry::start(Settings::default()).await.unwrap());
+    })
+    .await
+    .unwrap();
+    let storage = Registry::start(Settings::default()).await.unwrap();
     for registry in [&registry, &storage] {
         registry.push("test/web", "latest", &image());
     }
@@ -235,7 +238,8 @@ async fn insecure_registries_may_store_blobs_behind_plain_http() {
 
 #[tokio::test]
 async fn certificates_are_verified() {
-    let (authority, clients) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let clients = Authority::new();
     let settings = |name: &str| Settings {
         tls: Some(Tls { identity: authority.issue(&[name]), client_ca: Some(clients.pem()) }),
         ..Settings::default()

@@ -193,7 +193,8 @@ async fn all_pages_of_tags_are_listed() {
 #[tokio::test]
 async fn blobs_are_found() {
     let fixture = Fixture::new().await;
-    let (client, image) = (&fixture.client, &fixture.image);
+    let client = &fixture.client;
+    let image = &fixture.image;
     assert!(client.has_blob(image, fixture.layer.digest, None).await.unwrap());
     assert!(!client.has_blob(image, Digest::of(b"other"), None).await.unwrap());
     let requests = fixture.requests(Endpoint::Blob);

@@ -36,7 +36,8 @@ impl Fixture {
     ) -> Result<Uploaded, Error> {
         let image = reference(&self.registry, to);
         let from = mount_from.map(|name| reference(&self.registry, name));
-        let (path, credentials) = (file.path(), alice());
+        let path = file.path();
+        let credentials = alice();
         (self.client).upload(&image, blob, path, from.as_ref(), Some(&credentials), &|_| {}).await
     }
 }
@@ -58,8 +59,10 @@ async fn images_are_pushed_with_the_fewest_uploads() {
         assert_eq!(sent, Uploaded::Sent);
         // A registry that does not mount starts a normal upload, which is used.
         let starts = fixture.requests(Endpoint::Upload);
-        let starts = starts.iter().filter(|request| request.repository == "third");
-        let starts = starts.filter(|request| request.method == Method::POST);
+        let starts = starts
+            .iter()
+            .filter(|request| request.repository == "third")
+            .filter(|request| request.method == Method::POST);
         assert_eq!(starts.count(), 1);
 
         let image = reference(&fixture.registry, "new:1");

@@ -52,7 +52,8 @@ fn renewal_time_is_between_50_and_80_percent_of_lifetime() {
 
 #[test]
 fn mismatched_parts_are_rejected() {
-    let (root, other_root) = (RootCa::generate(NOW).unwrap(), RootCa::generate(NOW).unwrap());
+    let root = RootCa::generate(NOW).unwrap();
+    let other_root = RootCa::generate(NOW).unwrap();
     let key = PrivateKey::generate().unwrap();
     let chain = issue(&root, &key);
     let new = |chain: &str, roots| {

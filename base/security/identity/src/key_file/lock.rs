@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn locked_file_exposes_only_counters() {
-        let (file, key) = (plain(), UnlockKey::generate().unwrap());
+        let file = plain();
+        let key = UnlockKey::generate().unwrap();
         let locked = file.lock(&key).unwrap();
         let text = locked.to_text();
         let read = KeyFile::parse(&text).unwrap();
@@ -167,7 +168,8 @@ mod tests {
 
     #[test]
     fn wrong_key_and_modified_file_are_detected() {
-        let (file, key) = (plain(), UnlockKey::generate().unwrap());
+        let file = plain();
+        let key = UnlockKey::generate().unwrap();
         let locked = file.lock(&key).unwrap();
         let refused = |file: &KeyFile, key: &UnlockKey| {
             let error = file.unlock(key).unwrap_err();
@@ -197,7 +199,8 @@ mod tests {
 
     #[test]
     fn openssl_decrypts_the_key() {
-        let (file, key) = (plain(), UnlockKey::generate().unwrap());
+        let file = plain();
+        let key = UnlockKey::generate().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key");
         std::fs::write(&path, file.lock(&key).unwrap().key_pem().as_bytes()).unwrap();

@@ -12,7 +12,8 @@ fn headers_survive_roundtrip_and_key_replacement() {
     let mut file = key_file();
     assert_eq!(file.raft_dek().unwrap(), None);
     assert_eq!(file.kek_version().unwrap(), 0);
-    let (dek, pending) = (DataKey::generate().unwrap(), DataKey::new([9; 32]));
+    let dek = DataKey::generate().unwrap();
+    let pending = DataKey::new([9; 32]);
     file.set_raft_dek(Some(&dek));
     file.set_raft_dek_pending(Some(&pending));
     file.set_kek_version(42);

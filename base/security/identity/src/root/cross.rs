@@ -90,7 +90,7 @@ impl RootCa {
         params.distinguished_name =
             name_of(&root).map_err(|why| Error::Certificate { what: ROOT, why })?;
         let request = params.serialize_request(self.issuer.key());
-        request.and_then(|it| it.pem()).map_err(Error::Sign)
+        request.and_then(|request| request.pem()).map_err(Error::Sign)
     }
 }
 

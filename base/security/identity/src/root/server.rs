@@ -42,8 +42,7 @@ impl RootCa {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.serial_number = Some(random_serial()?);
         (params.not_before, params.not_after) = validity_period(now, VALIDITY, self.not_after);
-        let certificate = params.signed_by(&key, &self.issuer).map_err(Error::Sign)?;
-        let certificate = certificate.into();
+        let certificate = params.signed_by(&key, &self.issuer).map_err(Error::Sign)?.into();
         Ok(ServerCredential { key, certificate })
     }
 }

@@ -82,7 +82,8 @@ fn fields(der: &[u8]) -> Fields {
 }
 
 fn expected(role: NodeRole, validity_s: i64) -> Fields {
-    let (ou, node) = (organizational_unit(role), NodeId::from_number(22));
+    let ou = organizational_unit(role);
+    let node = NodeId::from_number(22);
     let mut names = vec![ou.to_owned(), node.to_string()];
     if role == NodeRole::Manager {
         names.push(CA_NAME.to_owned());
@@ -264,7 +265,8 @@ fn openssl_verifies_issued_certificates() {
     };
     assert!(version.status.success());
     let dir = tempfile::tempdir().unwrap();
-    let (root_file, leaf_file) = (dir.path().join("root.pem"), dir.path().join("leaf.pem"));
+    let root_file = dir.path().join("root.pem");
+    let leaf_file = dir.path().join("leaf.pem");
     let now = Timestamp::now();
     let root = RootCa::generate(now).unwrap();
     std::fs::write(&root_file, root.bundle().pem()).unwrap();

@@ -52,7 +52,8 @@ fn out_of_range_numbers_are_rejected() {
 #[test]
 fn prefix_errors_are_precise() {
     use TokenError::*;
-    let (digest, secret) = ("a".repeat(DIGEST_LEN), "b".repeat(SECRET_LEN));
+    let digest = "a".repeat(DIGEST_LEN);
+    let secret = "b".repeat(SECRET_LEN);
     assert_errors(vec![
         (String::new(), Empty),
         (" ".into(), WrongPrefix),
@@ -73,7 +74,8 @@ fn prefix_errors_are_precise() {
 #[test]
 fn digest_and_secret_errors_are_precise() {
     use TokenError::*;
-    let (digest, secret) = ("a".repeat(DIGEST_LEN), "b".repeat(SECRET_LEN));
+    let digest = "a".repeat(DIGEST_LEN);
+    let secret = "b".repeat(SECRET_LEN);
     assert_errors(vec![
         (format!("SWMTKN-1-{digest}"), Truncated { found: 59 }),
         (format!("SWMTKN-1-{digest}-"), Truncated { found: 60 }),

@@ -71,8 +71,8 @@ impl Header {
             salt: [0; 16],
             key_digest: [0; DIGEST_BYTES],
         };
-        let random = getrandom::fill(&mut header.nonce);
-        let random = random.and_then(|()| getrandom::fill(&mut header.salt));
+        let random =
+            getrandom::fill(&mut header.nonce).and_then(|()| getrandom::fill(&mut header.salt));
         random.map_err(|error| Error::Key(error.to_string()))?;
         let keys = header.derive(secret)?;
         header.key_digest = keys.digest;
@@ -98,7 +98,8 @@ impl Header {
         let rest = expected - bytes.len().min(FIXED_BYTES);
         file.by_ref().take(rest as u64).read_to_end(&mut bytes)?;
         if bytes.len() < expected {
-            let (found, expected) = (bytes.len() as u64, expected as u64);
+            let found = bytes.len() as u64;
+            let expected = expected as u64;
             return Err(Error::Truncated { found, expected });
         }
         let (fields, header_digest) = bytes.split_at(expected - DIGEST_BYTES);
@@ -131,10 +132,7 @@ impl Header {
 
     pub(crate) fn keys(&self, secret: &[u8]) -> Result<Keys, Error> {
         let keys = self.derive(secret)?;
-        match keys.digest.ct_eq(&self.key_digest).into() {
-            true => Ok(keys),
-            false => Err(Error::WrongKey),
-        }
+        if keys.digest.ct_eq(&self.key_digest).into() { Ok(keys) } else { Err(Error::WrongKey) }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

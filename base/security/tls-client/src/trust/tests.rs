@@ -167,7 +167,8 @@ fn files_have_many_forms() {
     let Some(files) = Files::new() else { return };
     files.self_signed("own", "reg.example");
     files.self_signed("other", "other.example");
-    let (own, other) = (files.read("own.crt"), files.read("other.crt"));
+    let own = files.read("own.crt");
+    let other = files.read("other.crt");
     for content in [
         format!("\u{feff}{own}"),
         own.replace('\n', "\r\n"),

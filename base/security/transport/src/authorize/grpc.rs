@@ -119,9 +119,12 @@ fn log<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
         return;
     };
     let headers = request.headers().iter();
-    let objects = headers.filter(|(name, _)| name.as_str().starts_with(METADATA_PREFIX));
-    let objects: Vec<_> = objects.map(|(_, value)| value).collect();
-    let (client, addr) = (client.client_id, connection.remote_addr);
+    let objects: Vec<_> = headers
+        .filter(|(name, _)| name.as_str().starts_with(METADATA_PREFIX))
+        .map(|(_, value)| value)
+        .collect();
+    let client = client.client_id;
+    let addr = connection.remote_addr;
     tracing::warn!(path, %client, %addr, ?objects, %denial, "denied RPC");
 }
 

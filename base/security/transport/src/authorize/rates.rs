@@ -99,7 +99,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rate_limit_is_independent_per_peer() {
-        let (rates, now) = (Rates::default(), Instant::now());
+        let rates = Rates::default();
+        let now = Instant::now();
         let allowed = |origin: &Origin| (0..5000).filter(|_| rates.allow(origin, now)).count();
         assert_eq!(allowed(&from([10, 0, 0, 1])), ANONYMOUS_BURST as usize);
         assert_eq!(allowed(&from([10, 0, 0, 2])), ANONYMOUS_BURST as usize);
@@ -111,7 +112,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tracked_peers_are_bounded_and_idle_ones_evicted() {
-        let (rates, now) = (Rates::default(), Instant::now());
+        let rates = Rates::default();
+        let now = Instant::now();
         let peer = |number: usize| {
             let [_, a, b, c] = u32::try_from(number).unwrap().to_be_bytes();
             from([10, a, b, c])

@@ -165,7 +165,9 @@ pub async fn pinned_channel(addr: &str, roots: &RootBundle) -> Result<Channel, E
 /// The address is unreachable, or is not a manager of that cluster. If the manager rejects the
 /// client's certificate, only the first RPC returns an error, see [`super::refusal`].
 pub async fn client_channel(addr: &str, credential: &ClientCredential) -> Result<Channel, Error> {
-    let (key, chain, roots) = (credential.key(), credential.chain(), credential.roots());
+    let key = credential.key();
+    let chain = credential.chain();
+    let roots = credential.roots();
     let config = config::client(key, chain, roots).map_err(Error::Config)?;
     given(addr, config, Some(credential.identity().cluster_id)).await
 }
@@ -260,8 +262,7 @@ impl Connector {
         };
         let connect = |source| Error::Connect { addr: addr(), source };
         let connecting = TcpStream::connect(&*self.addr);
-        let stream = self.within(self.tcp_limit, connecting).await?;
-        let stream = stream.map_err(connect)?;
+        let stream = self.within(self.tcp_limit, connecting).await?.map_err(connect)?;
         socket::tune(&stream).map_err(connect)?;
         // Reads bypass a buffer that is smaller than they are. A size of 0 panics.
         let capacity = if self.is_bulk { BULK_BYTES } else { 1 };

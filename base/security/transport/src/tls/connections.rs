@@ -150,7 +150,9 @@ impl Connections {
         let owner = owner(certified.as_ref(), from);
         // Connections with a rejected certificate are accepted, so that each request returns the
         // reason.
-        let verdict = certified.as_ref().map_or(CertificateStatus::Good, |it| (self.registry)(it));
+        let verdict = certified
+            .as_ref()
+            .map_or(CertificateStatus::Good, |identity| (self.registry)(identity));
         let line = Arc::<ConnectionState>::default();
         let mut open = lock(&self.open);
         open.make_room(owner, self.manager_max);
@@ -233,10 +235,10 @@ impl OpenConnections {
     /// Closes the oldest connection selected by `counts` if there are `max` or more.
     fn close_oldest(&mut self, max: usize, counts: impl Fn(ConnectionOwner) -> bool) {
         let counted = |entry: &Entry| counts(entry.owner);
-        if self.by_age.values().filter(|it| counted(it)).count() < max {
+        if self.by_age.values().filter(|connection| counted(connection)).count() < max {
             return;
         }
-        let oldest = self.by_age.iter().find(|(_, it)| counted(it));
+        let oldest = self.by_age.iter().find(|(_, connection)| counted(connection));
         if let Some(number) = oldest.map(|(number, _)| *number)
             && let Some(entry) = self.by_age.remove(&number)
         {

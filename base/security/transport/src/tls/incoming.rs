@@ -151,7 +151,8 @@ impl<T: ServerTls> AcceptLoop<T> {
         } else if self.by_age.len() >= HANDSHAKES_MAX {
             self.abort_oldest(|_| true);
         }
-        let (tls, connections) = (self.tls.clone(), self.admission.connections.clone());
+        let tls = self.tls.clone();
+        let connections = self.admission.connections.clone();
         // Reads bypass a buffer that is smaller than they are.
         let capacity = if self.admission.is_bulk { super::BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);

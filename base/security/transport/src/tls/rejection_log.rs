@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn rejected_connections_are_logged_with_a_count() {
-        let (mut log, start) = (RejectionLog::default(), Instant::now());
+        let mut log = RejectionLog::default();
+        let start = Instant::now();
         assert_eq!(log.record(start), Some(0));
         for _ in 0..500 {
             assert_eq!(log.record(start + Duration::from_secs(1)), None);

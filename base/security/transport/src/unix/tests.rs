@@ -6,7 +6,8 @@ use super::*;
 
 #[test]
 fn root_own_user_and_group_have_access() {
-    let (own, group) = (500, 600);
+    let own = 500;
+    let group = 600;
     let cases: &[(Option<u32>, u32, &[u32], bool)] = &[
         (None, 0, &[0], true),
         (None, own, &[own], true),

@@ -61,7 +61,8 @@ async fn node_joins_with_token() {
 
 #[tokio::test]
 async fn impostor_is_detected_before_secret_is_sent() {
-    let (ours, theirs) = (Arc::new(Cluster::new(1)), Arc::new(Cluster::new(1)));
+    let ours = Arc::new(Cluster::new(1));
+    let theirs = Arc::new(Cluster::new(1));
     let token = JoinToken::generate(&ours.roots()).unwrap();
     let response = signer(&theirs, JoinToken::generate(&theirs.roots()).unwrap());
     let impostor = Running::with(theirs.manager(1), "127.0.0.1:0", response, None).await;

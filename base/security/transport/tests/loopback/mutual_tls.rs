@@ -49,7 +49,8 @@ async fn anonymous_callers_reach_only_public_rpcs() {
 
 #[tokio::test]
 async fn server_with_untrusted_root_is_rejected() {
-    let (ours, theirs) = (Cluster::new(1), Cluster::new(1));
+    let ours = Cluster::new(1);
+    let theirs = Cluster::new(1);
     let server = Running::start(theirs.manager(1)).await;
     let error = dial(&tls(ours.worker(2)), server.addr).await.unwrap_err();
     assert!(is_their_certificate(&error), "{}", chain(&error));
@@ -59,7 +60,8 @@ async fn server_with_untrusted_root_is_rejected() {
 
 #[tokio::test]
 async fn client_with_untrusted_root_is_rejected() {
-    let (ours, theirs) = (Cluster::new(1), Cluster::new(1));
+    let ours = Cluster::new(1);
+    let theirs = Cluster::new(1);
     let server = Running::start(ours.manager(1)).await;
     // The client trusts the server, so that only the server has a reason to reject the connection.
     let trusting = theirs.manager(2).with_roots(both(&ours, &theirs)).unwrap();
@@ -259,7 +261,8 @@ async fn openssl_connects_only_with_tls_1_3() {
     let roots = dir.path().join("roots.pem");
     std::fs::write(&roots, cluster.roots().pem()).unwrap();
     let connect = |version: &'static str| {
-        let (addr, roots) = (server.addr.to_string(), roots.clone());
+        let addr = server.addr.to_string();
+        let roots = roots.clone();
         tokio::task::spawn_blocking(move || {
             let output = Command::new("openssl")
                 .args(["s_client", version, "-alpn", "h2", "-verify_return_error"])

@@ -35,7 +35,8 @@ async fn new_connections_use_new_certificate() {
 #[tokio::test]
 async fn root_rotation_needs_no_restart() {
     // The same cluster with its old and its new root CA.
-    let (old, new) = (Cluster::new(1), Cluster::new(1));
+    let old = Cluster::new(1);
+    let new = Cluster::new(1);
     let server = Running::start(old.manager(1)).await;
     let client = tls(old.worker(2));
     let laggard = tls(old.worker(3));
@@ -84,7 +85,8 @@ async fn root_rotation_needs_no_restart() {
 
 #[tokio::test]
 async fn channel_reconnects_with_current_identity() {
-    let (old, new) = (Cluster::new(1), Cluster::new(1));
+    let old = Cluster::new(1);
+    let new = Cluster::new(1);
     let server = Running::start(old.manager(1)).await;
     let addr = server.addr;
     let client = tls(old.worker(2));

@@ -32,8 +32,7 @@ fn deep_tree_is_removed_with_a_small_stack() {
     let tree = dir.path().join("tree");
     create_dir(&tree).unwrap();
     make_deep(&tree, 50_000);
-    let removal = std::thread::Builder::new().stack_size(64 << 10);
-    let removal = removal.spawn({
+    let removal = std::thread::Builder::new().stack_size(64 << 10).spawn({
         let tree = tree.clone();
         move || remove_tree(&tree)
     });
@@ -44,7 +43,8 @@ fn deep_tree_is_removed_with_a_small_stack() {
 #[test]
 fn links_are_removed_and_not_followed() {
     let dir = memory();
-    let (outside, tree) = (dir.path().join("outside"), dir.path().join("tree"));
+    let outside = dir.path().join("outside");
+    let tree = dir.path().join("tree");
     create_dir_all(outside.join("kept")).unwrap();
     create_dir_all(tree.join("a/b")).unwrap();
     symlink(&outside, tree.join("a/link")).unwrap();

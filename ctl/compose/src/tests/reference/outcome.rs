@@ -68,8 +68,7 @@ fn reason(path: &str, problems: &[Problem]) -> String {
     if message.starts_with("unknown key") {
         return "not implemented".to_owned();
     }
-    let text = message.split(" (--ignore ").next();
-    let text = text.unwrap_or(message);
+    let text = message.split(" (--ignore ").next().unwrap_or(message);
     text.trim_start_matches("it has no effect: ").to_owned()
 }
 

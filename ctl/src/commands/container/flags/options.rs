@@ -119,7 +119,8 @@ fn copy(spec: &LocalSpec) -> Value {
 
 /// Each value in a spec, as `path.of.field: value`. Unlike JSON, the debug output omits no field.
 fn values(spec: &LocalSpec) -> BTreeSet<String> {
-    let (mut path, mut values) = (vec![], BTreeSet::new());
+    let mut path = vec![];
+    let mut values = BTreeSet::new();
     for line in format!("{spec:#?}").lines().skip(1) {
         let text = line.trim_start();
         path.truncate(((line.len() - text.len()) / 4).saturating_sub(1));
@@ -140,8 +141,10 @@ fn assert_same(other: impl Fn(&LocalSpec, &str, &str) -> Option<LocalSpec>) {
     for (flags, keys, request) in OPTIONS {
         let expected = of_flags(flags);
         if let Some(found) = other(&expected, keys, request).filter(|found| *found != expected) {
-            let (expected, found) = (values(&expected), values(&found));
-            let (missing, instead) = (&expected - &found, &found - &expected);
+            let expected = values(&expected);
+            let found = values(&found);
+            let missing = &expected - &found;
+            let instead = &found - &expected;
             differences.push(format!("{flags}: expected {missing:?}, found {instead:?}"));
         }
     }

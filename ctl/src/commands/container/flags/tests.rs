@@ -19,8 +19,7 @@ pub(crate) fn try_spec(line: &str) -> Result<(LocalSpec, TaskSpec), String> {
     let words = std::iter::once("run".to_owned()).chain(words);
     let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
     let local = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-    let spec = line.flags.into_spec(local);
-    let spec = spec.map_err(|error| error.to_string())?;
+    let spec = line.flags.into_spec(local).map_err(|error| error.to_string())?;
     let task = TaskSpec::clone(&spec.task);
     Ok((spec, task))
 }

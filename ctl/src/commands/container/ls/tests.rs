@@ -44,7 +44,8 @@ fn table_matches_docker() {
         format!("{id:15}{image:10}{command:25}{created:21}{status:20}{ports:10}{names}\n")
     };
     let header = ["CONTAINER ID", "IMAGE", "COMMAND", "CREATED", "STATUS", "PORTS", "NAMES"];
-    let (created, status) = ("About a minute ago", "Up About a minute");
+    let created = "About a minute ago";
+    let status = "Up About a minute";
     let command = "\"sh -c echo a long c…\"";
     let cells = ["a1a1a1a1a1a1", "nginx:1", command, created, status, "", "web"];
     assert_eq!(show("", &web()), columns(header) + &columns(cells));

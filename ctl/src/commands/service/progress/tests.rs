@@ -38,7 +38,6 @@ fn progress(replicas: u64, status: Option<UpdateState>, tasks: Vec<TaskProgress>
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one table")]
 fn convergence_depends_on_tasks_and_update() {
     use TaskState::{Complete, Failed, Pending, Preparing, Ready, Running, Shutdown};
     let stale = |slot| task(slot, Running, Running, false, "");

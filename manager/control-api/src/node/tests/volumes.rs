@@ -78,8 +78,12 @@ async fn plan_of_a_drain_names_services_that_stay_down() {
             "service db will stay down: waiting for volume db on node n2, whose availability is drain",
         ]
     );
-    let tasks = drain.tasks.iter().filter(|task| !task.name.starts_with("agent"));
-    let tasks: Vec<_> = tasks.map(|task| format!("{:?} {}", task.effect, task.name)).collect();
+    let tasks: Vec<_> = drain
+        .tasks
+        .iter()
+        .filter(|task| !task.name.starts_with("agent"))
+        .map(|task| format!("{:?} {}", task.effect, task.name))
+        .collect();
     assert_eq!(tasks, ["Stop db.1", "Wait db.1", "Stop web.1", "Start web.1"]);
     for (node, availability) in [("n2", Availability::Pause), ("n3", Availability::Drain)] {
         assert_eq!(plan(node, availability).await.unwrap().warnings, [""; 0]);

@@ -70,8 +70,7 @@ async fn service_returns_to_an_earlier_deployment() {
     assert_eq!(web(&fixture).spec, first.spec);
 
     let views = fixture.api.service_history("web").unwrap();
-    let rows = views.iter().map(|view| (view.number, view.restores));
-    let rows: Vec<_> = rows.collect();
+    let rows: Vec<_> = views.iter().map(|view| (view.number, view.restores)).collect();
     assert_eq!(rows, [(1, None), (2, None), (3, None), (4, Some(1))]);
     assert_eq!(views[0].outcome, Outcome::Succeeded);
     assert_eq!(views[1].outcome, Outcome::Unfinished);

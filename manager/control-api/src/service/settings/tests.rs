@@ -135,11 +135,12 @@ async fn stack_promotion_advances_the_waiting_trials_at_once() {
     let error = fixture.api.promote_service("a", false).await.unwrap_err();
     assert!(error.to_string().contains("do not run yet"), "{error}");
 
-    let failed = Service::clone(&fixture.api.get_service("c").unwrap().service);
-    let failed = failed.with_status(Some(types::update::UpdateStatus {
-        state: types::update::UpdateState::Paused,
-        ..Default::default()
-    }));
+    let failed = Service::clone(&fixture.api.get_service("c").unwrap().service).with_status(Some(
+        types::update::UpdateStatus {
+            state: types::update::UpdateState::Paused,
+            ..Default::default()
+        },
+    ));
     fixture.act(Action::Update(failed.into())).await;
     let error = fixture.api.promote_stack("shop", true).await.unwrap_err();
     assert!(error.to_string().contains("has failed"), "{error}");

@@ -66,7 +66,8 @@ async fn automatic_rollback_of_a_service_fails_the_deployment() {
     let now = types::Timestamp(u64::MAX);
     let mut db = failed.rolled_back(failed.fallback().unwrap().clone(), now);
     let deployment = db.deployment.as_mut().unwrap();
-    (deployment.is_automatic, deployment.created_at) = (true, now);
+    deployment.is_automatic = true;
+    deployment.created_at = now;
     fixture.act(Action::Update(db.into())).await;
     finish(&fixture, UpdateState::RollbackCompleted).await;
     let expected = [(1, Outcome::Succeeded), (2, Outcome::Failed)];

@@ -14,8 +14,8 @@ async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
     };
     let services = || {
         let state = fixture.store.state();
-        let names = state.services().map(|service| service.spec.name.clone());
-        let mut names: Vec<String> = names.collect();
+        let mut names: Vec<String> =
+            state.services().map(|service| service.spec.name.clone()).collect();
         names.sort_unstable();
         names.join(" ")
     };

@@ -8,8 +8,7 @@ use super::*;
 #[tokio::test]
 async fn rollback_restores_changed_and_removed_objects() {
     let fixture = Fixture::new(1, 0).await;
-    let error = fixture.api.roll_back_stack("shop", None, false).await;
-    let error = error.unwrap_err().to_string();
+    let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err().to_string();
     assert_eq!(error, "nothing found in stack: shop");
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err();
@@ -39,7 +38,7 @@ async fn rollback_restores_changed_and_removed_objects() {
     assert_eq!(site.versions[0].data.bytes(), b"1");
     // The files of the first deployment describe exactly this.
     let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
-    assert!(again.iter().all(|it| it.starts_with('=')), "{again:?}");
+    assert!(again.iter().all(|line| line.starts_with('=')), "{again:?}");
 }
 
 #[tokio::test]
@@ -91,8 +90,7 @@ async fn rollback_replaces_no_foreign_service() {
     without_web.services.remove(0);
     deploy(&fixture, without_web).await;
     fixture.service("shop_web").await;
-    let error = fixture.api.roll_back_stack("shop", None, false).await;
-    let error = error.unwrap_err().to_string();
+    let error = fixture.api.roll_back_stack("shop", None, false).await.unwrap_err().to_string();
     assert!(error.contains("does not belong to stack shop"), "{error}");
 }
 
@@ -101,8 +99,8 @@ async fn rollback_restores_registry_credentials() {
     let fixture = Fixture::new(1, 0).await;
     let deploy = async |services: &[(&str, &str)], password: &str| {
         let plain = Plain::new(password.as_bytes().to_vec());
-        let sealed = fixture.api.seal_key().seal(crate::CREDENTIALS_CONTEXT.as_bytes(), plain);
-        let sealed = sealed.unwrap();
+        let sealed =
+            fixture.api.seal_key().seal(crate::CREDENTIALS_CONTEXT.as_bytes(), plain).unwrap();
         let mut request = DeployStack {
             prune: true,
             images: ResolveImages::Never,
@@ -121,7 +119,8 @@ async fn rollback_restores_registry_credentials() {
     deploy(&[("pruned", "a.test"), ("moved", "a.test"), ("renewed", "a.test")], "old").await;
     deploy(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
     fixture.api.roll_back_stack("shop", None, false).await.unwrap();
-    let (state, key) = (fixture.store.state(), fixture.api.store_key().await.unwrap());
+    let state = fixture.store.state();
+    let key = fixture.api.store_key().await.unwrap();
     for (name, password) in [("pruned", "old"), ("moved", "old"), ("renewed", "new")] {
         let service = state.service_by_name(name).unwrap();
         let opened =

@@ -48,28 +48,33 @@ fn placeholders_must_be_known() {
         })
     };
     for (change, expected) in [
-        (spec(|it| it.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()), "ok"),
-        (spec(|it| it.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]), "ok"),
+        (spec(|task| task.container.hostname = "{{.Service.Name}}-{{.Task.Slot}}".into()), "ok"),
         (
-            spec(|it| it.container.hostname = "{{.Task.Nme}}".into()),
+            spec(|task| task.container.env = vec!["A={{.Service.Labels.tier}}{{\"{{\"}}".into()]),
+            "ok",
+        ),
+        (
+            spec(|task| task.container.hostname = "{{.Task.Nme}}".into()),
             "ContainerSpec.Hostname: expanding hostname failed: unknown placeholder {{.Task.Nme}}",
         ),
         (
-            spec(|it| it.container.hostname = "{{.Task.Slot}}!".into()),
+            spec(|task| task.container.hostname = "{{.Task.Slot}}!".into()),
             "ContainerSpec.Hostname: invalid hostname \"1!\": it must consist of letters, digits, '-', \
              '_' and dots, with 64 characters or fewer",
         ),
         (
-            spec(|it| it.container.env = vec!["A=1".into(), "B={{.Service.Labels.zone}}".into()]),
+            spec(|task| {
+                task.container.env = vec!["A=1".into(), "B={{.Service.Labels.zone}}".into()]
+            }),
             "ContainerSpec.Env[1]: the service has no label \"zone\": set it with --label",
         ),
         (
-            spec(|it| it.container.env = vec!["A={{".into()]),
+            spec(|task| task.container.env = vec!["A={{".into()]),
             "ContainerSpec.Env[0]: template: \"{{\" is not closed by \"}}\" (at character 1)",
         ),
         (
-            spec(|it| {
-                it.container.mounts = vec![Mount {
+            spec(|task| {
+                task.container.mounts = vec![Mount {
                     kind: MountKind::Volume,
                     source: "db-{{.Nope}}".into(),
                     target: "/data".into(),
@@ -79,8 +84,8 @@ fn placeholders_must_be_known() {
             "ContainerSpec.Mounts[0].Source: unknown placeholder {{.Nope}}",
         ),
         (
-            spec(|it| {
-                it.log_driver = Some(types::LogDriver {
+            spec(|task| {
+                task.log_driver = Some(types::LogDriver {
                     name: "journald".into(),
                     options: [("tag".into(), "{{.ImageName}}/{{.Nope}}".into())].into(),
                 });

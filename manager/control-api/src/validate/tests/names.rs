@@ -28,7 +28,8 @@ fn names() {
 
 #[test]
 fn hostnames_and_users() {
-    let (longest, long) = ("a".repeat(64), "a".repeat(65));
+    let longest = "a".repeat(64);
+    let long = "a".repeat(65);
     table(
         |text| hostname("F", text),
         &[

@@ -104,7 +104,8 @@ fn runtime_options() {
 #[test]
 fn selinux_labels() {
     let selinux = |disable, kind: &str, level: &str| {
-        let (kind, level) = (kind.to_owned(), level.to_owned());
+        let kind = kind.to_owned();
+        let level = level.to_owned();
         container(|c| {
             c.privileges.selinux =
                 SelinuxContext { disable, kind, level, ..SelinuxContext::default() }

@@ -97,7 +97,8 @@ fn audit_finds_and_sends_missed_records() {
     assert_eq!(missed, first);
     // The update has arrived: nothing was missed.
     assert!(Stale::default().persisting(&first).is_empty());
-    let (mut dirty, on) = (DirtyEndpoints::default(), session.on.clone());
+    let mut dirty = DirtyEndpoints::default();
+    let on = session.on.clone();
     missed.mark(&mut dirty);
     let before = session.sent.sum();
     let changes = session.sent.incremental(&state, node, on, dirty, &mut world.shared);

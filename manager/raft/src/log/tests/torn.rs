@@ -13,18 +13,20 @@ fn end(file: &[u8]) -> usize {
 /// Appends entries of these sizes to entry 0. Returns the numbers of entries that remain if a part of
 /// this write is lost.
 async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
-    let (dir, keys) = (tempfile::tempdir().unwrap(), keyring(1));
+    let dir = tempfile::tempdir().unwrap();
+    let keys = keyring(1);
     let file = |name| std::fs::read(dir.path().join("log").join(name)).unwrap();
     let wal = start(dir.path(), &keys);
-    let append = async |entries| wal.run(|it| Command::Append(entries, it)).await.unwrap();
+    let append = async |entries| wal.run(|done| Command::Append(entries, done)).await.unwrap();
     append(vec![entry(0, vec![])]).await;
     let synced = end(&file("db"));
     wal.set_committed(log_id(sizes.len() as u64));
     append((1..).zip(sizes).map(|(index, size)| entry(index, vec![1; *size])).collect()).await;
-    let (written, mut lengths) = (file("db"), vec![]);
+    let written = file("db");
+    let mut lengths = vec![];
     for lost in (synced..end(&written) + STEP).step_by(STEP) {
         let mut torn = written.clone();
-        torn.iter_mut().skip(lost).take(STEP).for_each(|it| *it = 0);
+        torn.iter_mut().skip(lost).take(STEP).for_each(|byte| *byte = 0);
         let copy = tempfile::tempdir().unwrap();
         std::fs::create_dir(copy.path().join("log")).unwrap();
         std::fs::write(copy.path().join("log/conf"), file("conf")).unwrap();

@@ -11,11 +11,11 @@ fn best_node(state: &State, task: &Task) -> Option<NodeId> {
     state.tasks().for_each(|task| loads.add(task));
     let requirements = Requirements::new(task.service_id, &task.spec, &[]);
     let preference = task.spec.placement.preferences.first();
-    let zone = |node: &Node| preference.map(|it| it.value_on(node).to_owned());
+    let zone = |node: &Node| preference.map(|preference| preference.value_on(node).to_owned());
     let own = |node: &Node| loads.tasks_of(task.service_id, node.id);
     let rank = |node: &&Arc<Node>| {
         let neighbors = state.nodes().filter(|other| zone(other) == zone(node));
-        let in_zone: u64 = neighbors.map(|it| own(it)).sum();
+        let in_zone: u64 = neighbors.map(|neighbor| own(neighbor)).sum();
         (in_zone, zone(node), own(node), loads.live(node.id), node.id)
     };
     let is_suitable =
@@ -28,31 +28,36 @@ fn best_node(state: &State, task: &Task) -> Option<NodeId> {
 fn kept_orders_select_the_best_of_all_nodes() {
     let specs = [
         spec(|_| {}),
-        spec(|it| it.placement.constraints = vec!["node.labels.zone!=a".into()]),
-        spec(|it| it.placement.preferences = vec!["node.labels.zone".into()]),
-        spec(|it| it.placement.max_replicas = 2),
-        spec(|it| {
-            it.placement.preferences = vec!["node.labels.zone".into()];
-            it.resources.reservations.nano_cpus = 1_500_000_000;
+        spec(|task| task.placement.constraints = vec!["node.labels.zone!=a".into()]),
+        spec(|task| task.placement.preferences = vec!["node.labels.zone".into()]),
+        spec(|task| task.placement.max_replicas = 2),
+        spec(|task| {
+            task.placement.preferences = vec!["node.labels.zone".into()];
+            task.resources.reservations.nano_cpus = 1_500_000_000;
         }),
     ];
-    let (mut bench, mut dice, mut assigned) = (Bench::new(0), 11_usize, 0);
+    let mut bench = Bench::new(0);
+    let mut dice = 11_usize;
+    let mut assigned = 0;
     let mut roll = |sides: usize| {
         dice = dice.wrapping_mul(1_103_515_245).wrapping_add(12_345) % (1 << 31);
         (dice >> 8) % sides
     };
     for round in 0..300_u128 {
-        let (number, zone) = (1 + roll(9) as u128, ["a", "b", "c"][roll(3)]);
+        let number = 1 + roll(9) as u128;
+        let zone = ["a", "b", "c"][roll(3)];
         match (bench.state.node(NodeId::from_number(number)), roll(4)) {
             (None, _) => {
                 bench.apply(vec![Action::Create(labeled(number, &[("zone", zone)]).into())])
             }
-            (_, 0) => bench.node_is(number, |it| it.spec.availability = Availability::Pause),
-            (_, _) => bench.node_is(number, |it| it.spec = labeled(number, &[("zone", zone)]).spec),
+            (_, 0) => bench.node_is(number, |node| node.spec.availability = Availability::Pause),
+            (_, _) => {
+                bench.node_is(number, |node| node.spec = labeled(number, &[("zone", zone)]).spec)
+            }
         }
         let service = roll(specs.len());
-        let new =
-            (0..roll(5) as u128).map(|it| task(round * 10 + it, service as u128, &specs[service]));
+        let new = (0..roll(5) as u128)
+            .map(|number| task(round * 10 + number, service as u128, &specs[service]));
         bench.apply(new.map(|task| Action::Create(task.into())).collect());
         for action in bench.plan() {
             let (task, node) = match &action {
@@ -65,9 +70,11 @@ fn kept_orders_select_the_best_of_all_nodes() {
             assigned += usize::from(node.is_some());
             bench.apply(vec![action]);
         }
-        let ended = bench.state.tasks().filter(|_| roll(20) == 0);
-        let ended =
-            ended.map(|task| Action::Remove { id: store::ObjectId::Task(task.id), version: None });
+        let ended = bench
+            .state
+            .tasks()
+            .filter(|_| roll(20) == 0)
+            .map(|task| Action::Remove { id: store::ObjectId::Task(task.id), version: None });
         bench.apply(ended.collect());
     }
     assert!(assigned > 300, "{assigned}");
@@ -76,7 +83,7 @@ fn kept_orders_select_the_best_of_all_nodes() {
 #[test]
 fn many_tasks_are_planned_in_parts() {
     let mut bench = Bench::new(3);
-    let limited = spec(|it| it.placement.max_replicas = 2_000);
+    let limited = spec(|task| task.placement.max_replicas = 2_000);
     let tasks = (1..=12_000).map(|number| Action::Create(task(number, 1, &limited).into()));
     bench.apply(tasks.collect());
     let sizes: Vec<usize> = (0..4).map(|_| bench.step().len()).collect();

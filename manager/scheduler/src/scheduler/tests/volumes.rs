@@ -56,7 +56,8 @@ impl Bench {
 
     /// A restored backup in which slot 1 ran on node 2, which reports no volume. Task 1 is its successor.
     fn restored(volume: &str) -> Self {
-        let (mut bench, spec) = (Self::new(4), with_volume(volume, ""));
+        let mut bench = Self::new(4);
+        let spec = with_volume(volume, "");
         bench.create(vec![ended(2, 1, &spec, 2)]);
         bench.now = Timestamp::from_secs(2000);
         let mut cluster = types::testing::cluster();
@@ -180,7 +181,8 @@ fn waiting_task_starts_where_its_volume_is_imported() {
         ("its node may still run it", NodeState::Unknown, 1001, None),
         ("its node is there", NodeState::Ready, 1001, Some(2)),
     ] {
-        let (mut bench, spec) = (Bench::new(3), with_volume("db", ""));
+        let mut bench = Bench::new(3);
+        let spec = with_volume("db", "");
         bench.has_volumes(2, &[("db", false)]);
         bench.has_import(3, imported_at);
         bench.node_is(2, |node| node.status.state = holder);
@@ -262,7 +264,8 @@ fn new_service_takes_an_import_that_followed_the_loss_of_a_node() {
 
 #[test]
 fn new_replicas_take_one_import_each() {
-    let (mut bench, spec) = (Bench::new(3), with_volume("db", ""));
+    let mut bench = Bench::new(3);
+    let spec = with_volume("db", "");
     (2..=3).for_each(|node| bench.has_import(node, 999));
     bench.create(vec![task(1, 1, &spec), task(2, 1, &spec)]);
     let nodes = BTreeSet::from([bench.node_of(1), bench.node_of(2)]);

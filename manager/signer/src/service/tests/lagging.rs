@@ -93,8 +93,7 @@ async fn missing_node_does_not_count_as_removed() {
     let f = fixture().await;
     let (joined, csr_pem, _) = unknown_node(&f).await;
     let id = joined.subject.node_id;
-    let refused = f.signer.reissue(id, &csr_pem, Basis::Committed).await;
-    let refused = refused.unwrap_err();
+    let refused = f.signer.reissue(id, &csr_pem, Basis::Committed).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound, "{refused}");
     assert!(!proves_removal(&refused, id));
 }

@@ -36,7 +36,7 @@ struct Model {
 impl Model {
     fn new(seed: u64) -> Self {
         let mut machines: BTreeMap<u64, Machine> =
-            (1..=MACHINES).map(|it| (it, Machine::default())).collect();
+            (1..=MACHINES).map(|number| (number, Machine::default())).collect();
         machines.insert(1, Machine { member: Some(1), is_off: false });
         Self {
             random: seed,
@@ -65,7 +65,7 @@ impl Model {
     fn observe(&mut self) {
         let is_on = |id| {
             let mut machines = self.machines.values();
-            machines.any(|it| it.member == Some(id) && !it.is_off)
+            machines.any(|machine| machine.member == Some(id) && !machine.is_off)
         };
         for member in &mut self.group.members {
             member.reachable = is_on(member.id);
@@ -73,8 +73,8 @@ impl Model {
     }
 
     fn has_quorum(&self, without: Option<u64>) -> bool {
-        let voters = self.group.members.iter().filter(|it| it.voter);
-        let reachable = voters.clone().filter(|it| it.reachable && Some(it.id) != without);
+        let voters = self.group.members.iter().filter(|member| member.voter);
+        let reachable = voters.clone().filter(|voter| voter.reachable && Some(voter.id) != without);
         reachable.count() > voters.count() / 2
     }
 
@@ -113,18 +113,24 @@ impl Model {
 
     /// Demotes a node, unless the control API rejects it.
     fn demote(&mut self, number: u64) {
-        let managers = || self.nodes.iter().filter(|(_, it)| it.spec.role == NodeRole::Manager);
-        let member = |node: &Node| node.manager_status.as_ref().map(|it| it.raft_id);
-        let voters = self.group.members.iter().filter(|it| it.voter);
-        let voters: BTreeMap<u64, bool> = voters.map(|it| (it.id, it.reachable)).collect();
-        let others = managers().filter(|(it, _)| **it != number);
-        let others: Vec<bool> =
-            others.filter_map(|(_, it)| voters.get(&member(it)?).copied()).collect();
+        let managers = || self.nodes.iter().filter(|(_, node)| node.spec.role == NodeRole::Manager);
+        let member = |node: &Node| node.manager_status.as_ref().map(|status| status.raft_id);
+        let voters: BTreeMap<u64, bool> = self
+            .group
+            .members
+            .iter()
+            .filter(|member| member.voter)
+            .map(|member| (member.id, member.reachable))
+            .collect();
+        let others: Vec<bool> = managers()
+            .filter(|(other, _)| **other != number)
+            .filter_map(|(_, node)| voters.get(&member(node)?).copied())
+            .collect();
         let Some(node) = self.nodes.get(&number) else {
             return;
         };
-        let is_voter = member(node).is_some_and(|it| voters.contains_key(&it));
-        let reachable = others.iter().filter(|it| **it).count();
+        let is_voter = member(node).is_some_and(|id| voters.contains_key(&id));
+        let reachable = others.iter().filter(|is_reachable| **is_reachable).count();
         if managers().count() > 1 && (!is_voter || reachable > others.len() / 2) {
             let node = self.nodes.get_mut(&number).unwrap();
             node.spec.role = NodeRole::Worker;
@@ -145,8 +151,13 @@ impl Model {
 
     /// Another voter becomes the leader, perhaps while the voters change.
     fn elect(&mut self) {
-        let voters = self.group.members.iter().filter(|it| it.voter && it.reachable);
-        let voters: Vec<u64> = voters.map(|it| it.id).collect();
+        let voters: Vec<u64> = self
+            .group
+            .members
+            .iter()
+            .filter(|member| member.voter && member.reachable)
+            .map(|member| member.id)
+            .collect();
         let index = self.below(voters.len() as u64);
         self.group.member_id = voters[usize::try_from(index).unwrap()];
         self.undeclared = Undeclared::default();
@@ -162,7 +173,7 @@ impl Model {
         if machine.is_off {
             return;
         }
-        let is_removed = machine.member.is_some_and(|it| self.removed.contains(&it));
+        let is_removed = machine.member.is_some_and(|id| self.removed.contains(&id));
         if node.spec.role == NodeRole::Manager {
             // It has renewed its certificate.
             node.role = NodeRole::Manager;
@@ -186,7 +197,8 @@ impl Model {
     }
 
     fn plan(&mut self) -> Vec<Step> {
-        let (removed, nodes) = (&self.removed, self.nodes.values());
+        let removed = &self.removed;
+        let nodes = self.nodes.values();
         let is_removed = |id| removed.contains(&id);
         plan(&self.group, is_removed, nodes, &mut self.undeclared, self.now)
     }
@@ -199,22 +211,22 @@ impl Model {
                 Step::Complete => self.group.is_changing = false,
                 Step::Release(released) => {
                     let mut nodes = self.nodes.values_mut();
-                    let node = nodes.find(|it| it.id == released).unwrap();
+                    let node = nodes.find(|node| node.id == released).unwrap();
                     node.manager_status = None;
                     node.role = node.role.min(node.spec.role);
                 }
                 Step::Remove(id) if id == self.group.member_id => self.elect(),
                 Step::Remove(id) => {
-                    self.group.members.retain(|it| it.id != id);
+                    self.group.members.retain(|member| member.id != id);
                     self.removed.insert(id);
                     self.group.is_changing = self.below(4) == 0;
                 }
                 Step::Add { id, addr } => {
                     let mut machines = self.machines.values();
-                    if !machines.any(|it| it.member == Some(id) && !it.is_off) {
+                    if !machines.any(|machine| machine.member == Some(id) && !machine.is_off) {
                         continue;
                     }
-                    self.group.members.retain(|it| it.id != id);
+                    self.group.members.retain(|member| member.id != id);
                     let voter = self.below(2) == 0;
                     self.group.is_changing = voter && self.below(4) == 0;
                     self.group.members.push(Member { id, addr, voter, reachable: true });
@@ -225,13 +237,13 @@ impl Model {
     }
 
     fn declared(&self) -> BTreeSet<u64> {
-        let members = self.nodes.values().filter_map(|it| it.manager_status.as_ref());
-        members.map(|it| it.raft_id).collect()
+        let members = self.nodes.values().filter_map(|node| node.manager_status.as_ref());
+        members.map(|status| status.raft_id).collect()
     }
 
     fn voters(&self) -> BTreeSet<u64> {
-        let voters = self.group.members.iter().filter(|it| it.voter);
-        voters.map(|it| it.id).collect()
+        let voters = self.group.members.iter().filter(|member| member.voter);
+        voters.map(|voter| voter.id).collect()
     }
 
     fn check(&self) {
@@ -253,11 +265,14 @@ impl Model {
             self.now += Duration::from_secs(1);
         }
         assert_eq!(self.plan(), []);
-        let managers = self.nodes.iter().filter(|(_, it)| it.spec.role == NodeRole::Manager);
-        let managers = managers.filter_map(|(number, _)| self.machines[number].member);
+        let managers = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.spec.role == NodeRole::Manager)
+            .filter_map(|(number, _)| self.machines[number].member);
         assert_eq!(self.voters(), managers.collect());
         assert_eq!(self.voters(), self.declared());
-        assert!(self.nodes.values().all(|it| it.role == it.spec.role));
+        assert!(self.nodes.values().all(|node| node.role == node.spec.role));
     }
 }
 

@@ -27,7 +27,8 @@ fn overlapping_networks_are_rejected() {
     let mut ingress = network(5, "ingress", "10.0.2.0/24");
     ingress.spec.ingress = true;
     world.make(vec![ingress.clone().into()]);
-    (ingress.id, ingress.spec.name) = (NetworkId::from_number(6), "other".into());
+    ingress.id = NetworkId::from_number(6);
+    ingress.spec.name = "other".into();
     ingress.subnets.clear();
     let error = world.refusal(Action::Create(ingress.into()));
     assert!(error.contains("ingress network ingress already exists"), "{error}");
@@ -57,8 +58,8 @@ fn network_in_use_cannot_be_removed() {
     }
     let unknown = world.refusal(Action::Create(service(3, &[7], vec![]).into()));
     assert!(unknown.starts_with("network "), "{unknown}");
-    let gone = [ServiceId::from_number(1), ServiceId::from_number(2)];
-    let gone = gone.map(|id| Action::Remove { id: ObjectId::Service(id), version: None });
+    let gone = [ServiceId::from_number(1), ServiceId::from_number(2)]
+        .map(|id| Action::Remove { id: ObjectId::Service(id), version: None });
     world.apply(gone.to_vec()).unwrap();
     world.apply(vec![remove(1), remove(9)]).unwrap();
     let late = service(4, &[], vec![published(81, 80, PublishMode::Ingress)]);

@@ -39,10 +39,7 @@ fn recovery_leaves_a_single_manager() {
         assert_eq!(access.demoted.len(), 2);
         for node in f.state.nodes() {
             let is_manager = node.id == NodeId::from_number(2);
-            let role = match is_manager {
-                true => NodeRole::Manager,
-                false => NodeRole::Worker,
-            };
+            let role = if is_manager { NodeRole::Manager } else { NodeRole::Worker };
             assert_eq!((node.spec.role, node.role), (role, role));
             assert_eq!(node.manager_status, is_manager.then(|| member(9)));
             assert_eq!(access.demoted.contains_key(&node.id), node.certificate.renew_now);

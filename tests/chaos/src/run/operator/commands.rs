@@ -16,7 +16,9 @@ const CONFLICTS_MAX: Duration = Duration::from_secs(5);
 
 impl Operator<'_> {
     pub(super) fn execute(&mut self, kind: WorkKind, order: Order) -> Result<()> {
-        let (cluster, manager, node) = (self.cluster, order.manager, order.node);
+        let cluster = self.cluster;
+        let manager = order.manager;
+        let node = order.node;
         self.end_release()?;
         if kind == WorkKind::Deploy {
             let version = crate::schedule::version_of_step(order.step);
@@ -207,13 +209,16 @@ impl Operator<'_> {
     }
 
     fn join(&self, order: Order) -> Result<()> {
-        let (cluster, manager, node) = (self.cluster, order.manager, order.node);
+        let cluster = self.cluster;
+        let manager = order.manager;
+        let node = order.node;
         let listed = self.listed(node)?;
         // An earlier attempt may have succeeded after its timeout.
         if !listed.is_some_and(|listed| listed.is_ready && listed.is_active) {
             cluster.retry(WORK_MAX, || self.detach(node))?;
             let token = cluster.ctl(manager, "join-token -q worker")?;
-            let (own, remote) = (cluster.addresses[node], cluster.addresses[manager]);
+            let own = cluster.addresses[node];
+            let remote = cluster.addresses[manager];
             let token = token.trim();
             let join = format!("join --token {token} --advertise-addr {own} {remote}:2377");
             self.run_ctl(node, &join)?;

@@ -22,7 +22,8 @@ impl Drop for Server {
 
 /// Creates `ca.pem`, and serves it outside of the nodes. The profile `server` lacks a usage that nodes need.
 fn serve(lab: &Lab, program: &Path) -> Server {
-    let (dir, address) = (lab.dir(), lab.outside_addresses()[0]);
+    let dir = lab.dir();
+    let address = lab.outside_addresses()[0];
     let cfssl = |line: &str| {
         let mut command = Command::new(program);
         command.args(words(line)).current_dir(dir);
@@ -67,7 +68,8 @@ fn init_uses_the_external_ca() {
         let index = lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    let (first, root) = (lab.node(0), lab.dir().join("ca.pem"));
+    let first = lab.node(0);
+    let root = lab.dir().join("ca.pem");
     let server = serve(&lab, &cfssl);
     let init = |port: u16, more: &str| {
         let url = format!("https://{}:{port}/api/v1/cfssl/sign", lab.outside_addresses()[0]);
@@ -84,12 +86,12 @@ fn init_uses_the_external_ca() {
 
     let printed = first.run(&init(PORT, ""));
     assert_eq!(first.run("swarm ca").trim(), fs::read_to_string(&root).unwrap().trim());
-    let join = printed.lines().find_map(|it| it.trim().strip_prefix("swarmctl join "));
+    let join = printed.lines().find_map(|line| line.trim().strip_prefix("swarmctl join "));
     let join = format!("join {}", join.unwrap());
     lab.node(1).run(&join);
     first.run("node promote n2");
     wait_for("the second manager", || {
-        Ok(lab.node(1).try_run("node ls").map_err(|it| it.to_string()))
+        Ok(lab.node(1).try_run("node ls").map_err(|error| error.to_string()))
     })
     .unwrap();
 

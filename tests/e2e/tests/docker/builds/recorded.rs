@@ -17,7 +17,8 @@ pub(super) fn directory() -> PathBuf {
 
 /// Builds a case, and describes all differences.
 pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<String> {
-    let (case, context) = (directory().join(name), docker.dir().join(name));
+    let case = directory().join(name);
+    let context = docker.dir().join(name);
     let read = |file: &str| std::fs::read_to_string(case.join(file)).ok();
     let script =
         |file| docker.sh(&format!("cd {name}; {}", read(file).unwrap_or_default())).unwrap();
@@ -44,7 +45,8 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
     let (output, id) = build(docker.command(&[]), &args);
     // The steps of the previous build must be used.
     let (own, own_id) = build(node.ctl_command(&[]), &args.replace("--no-cache\n", ""));
-    let (text, own_text) = (printed(&output), printed(&own));
+    let text = printed(&output);
+    let own_text = printed(&own);
     let expected: Value = serde_json::from_str(&read("expected.json").unwrap()).unwrap();
     let error = text.rsplit_once("failed to solve: ").map_or("", |(_, error)| error.trim());
     let mut problems = vec![];
@@ -65,7 +67,7 @@ pub(super) fn differences(docker: &Docker, node: &Node, name: &str) -> Vec<Strin
 /// purpose.
 fn required<'a>(expected: &'a Value, error: &str) -> Vec<&'a str> {
     let mut parts = Vec::from_iter(expected["output"].as_str());
-    match expected["error"].as_str().and_then(|it| it.rsplit_once("ERROR: ")) {
+    match expected["error"].as_str().and_then(|text| text.rsplit_once("ERROR: ")) {
         Some((excerpt, recorded)) if !error.is_empty() && recorded.ends_with(error) => {
             parts.extend(excerpt.lines().filter(|line| line.contains("| >>>")));
         }

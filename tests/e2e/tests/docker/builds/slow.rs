@@ -13,9 +13,8 @@ fn recorded_builds_have_the_same_result() {
     let cases = entries.filter(|entry| entry.path().is_dir());
     let names: Vec<_> = cases.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert!(names.len() > 100);
-    let differences =
-        names.iter().flat_map(|name| recorded::differences(&docker, lab.node(0), name));
-    let differences: Vec<_> = differences.collect();
+    let differences: Vec<_> =
+        names.iter().flat_map(|name| recorded::differences(&docker, lab.node(0), name)).collect();
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 

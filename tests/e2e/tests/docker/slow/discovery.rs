@@ -27,9 +27,12 @@ fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
             --label traefik.http.services.web.loadbalancer.server.port=8080 web:1";
     docker.sh(create).unwrap();
     // The program is too large for a new image, and may need the C library of this host.
-    let libraries = ["/lib", "/lib64"].into_iter().filter(|dir| Path::new(dir).exists());
-    let libraries = libraries.map(|dir| format!("--mount type=bind,src={dir},dst={dir},ro"));
-    let libraries = libraries.collect::<Vec<_>>().join(" ");
+    let libraries = ["/lib", "/lib64"]
+        .into_iter()
+        .filter(|dir| Path::new(dir).exists())
+        .map(|dir| format!("--mount type=bind,src={dir},dst={dir},ro"))
+        .collect::<Vec<_>>()
+        .join(" ");
     let create = format!(
         "docker service create -d --name {name} --replicas 0 --constraint node.role==manager \
             --network front -p 8000:80 {libraries} --mount type=bind,src={},dst=/{name},ro \

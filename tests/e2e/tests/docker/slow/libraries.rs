@@ -30,8 +30,9 @@ fn python() -> PathBuf {
 
 /// Runs a Python script of the directory `programs` with these libraries.
 fn run_script(name: &str, libraries: &[Client]) {
-    let paths = libraries.iter().map(|library| library.install());
-    let Some(paths) = paths.collect::<Option<Vec<PathBuf>>>() else {
+    let Some(paths) =
+        libraries.iter().map(|library| library.install()).collect::<Option<Vec<PathBuf>>>()
+    else {
         return;
     };
     run_in_swarm(&python(), |command| {

@@ -50,6 +50,6 @@ fn scanners_find_the_packages_of_an_image() {
 /// Its versions in a list of packages.
 fn zlib(packages: &Value) -> Vec<&Value> {
     let packages = packages.as_array().into_iter().flatten();
-    let found = packages.filter(|it| it["name"] == "zlib");
-    found.map(|it| &it["version"]).collect()
+    let found = packages.filter(|package| package["name"] == "zlib");
+    found.map(|package| &package["version"]).collect()
 }

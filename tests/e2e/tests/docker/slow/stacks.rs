@@ -36,8 +36,8 @@ fn docker_stack_deploys_the_samples() {
         "docker network create -d overlay edge; echo key | docker secret create edge_tls_key -";
     docker.sh(external).unwrap();
     for sample in SAMPLES {
-        let files = sample.split('+').map(|name| format!("-c {name}.yml"));
-        let files = files.collect::<Vec<_>>().join(" ");
+        let files =
+            sample.split('+').map(|name| format!("-c {name}.yml")).collect::<Vec<_>>().join(" ");
         let dir = samples();
         let deploy = format!(
             "cd {}; TAG=7 MODE=production docker stack deploy -d --resolve-image never {files} demo",

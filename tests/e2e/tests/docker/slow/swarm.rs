@@ -19,16 +19,16 @@ fn docker_29_builds_uses_and_removes_a_swarm() {
 fn life_of_a_swarm(cli: Client) {
     // Docker's clients do not repeat requests, so a busy machine must not cause elections.
     let patient = ["--raft-election-min=10000", "--raft-election-max=15000"];
-    let lab = has_containers().then(|| swarm_e2e::lab_with(&patient));
-    let Some(mut lab) = lab.flatten() else {
+    let Some(mut lab) = has_containers().then(|| swarm_e2e::lab_with(&patient)).flatten() else {
         return;
     };
     for index in 0..5 {
         lab.add_node().unwrap();
         lab.node(index).start_daemon().unwrap();
     }
-    let nodes = lab.nodes().iter().map(|node| Docker::with(node, cli, &[]));
-    let Some(nodes) = nodes.collect::<Option<Vec<_>>>() else {
+    let Some(nodes) =
+        lab.nodes().iter().map(|node| Docker::with(node, cli, &[])).collect::<Option<Vec<_>>>()
+    else {
         return;
     };
     build(&lab, &nodes);
@@ -162,9 +162,8 @@ fn every_format_is_json(docker: &Docker) {
         "system df",
         &task,
     ] {
-        let objects = docker.json(&format!("docker {command} --format '{{{{json .}}}}'"));
-        let objects = objects.unwrap();
-        let is_valid = !objects.is_empty() && objects.iter().all(|it| it.is_object());
+        let objects = docker.json(&format!("docker {command} --format '{{{{json .}}}}'")).unwrap();
+        let is_valid = !objects.is_empty() && objects.iter().all(|object| object.is_object());
         assert!(is_valid, "{command}: {objects:?}");
     }
     let pretty = "docker service inspect --pretty web agent job; docker node inspect --pretty n1 n4

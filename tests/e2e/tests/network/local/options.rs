@@ -19,7 +19,8 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
     );
     std::fs::write(&file, project).unwrap();
     node.run(&format!("compose -p app -f {} up -d", file.display()));
-    let (ipv4, ipv6) = (node.address(), node.address_v6());
+    let ipv4 = node.address();
+    let ipv6 = node.address_v6();
     for (address, port) in [
         (ipv4, 8004),
         (ipv6, 8006),

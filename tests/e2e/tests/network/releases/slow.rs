@@ -19,16 +19,17 @@ fn trials_divide_connections_and_lose_no_request() {
     let addresses =
         |name: &str| BTreeSet::from_iter(clients[0].addresses_of(name).unwrap_or_default());
     eventually("the names", || Ok(addresses("tasks.web").len() == 3)).unwrap();
-    let (stable, stable_addresses) = (tasks(&lab, "web"), addresses("tasks.web"));
+    let stable = tasks(&lab, "web");
+    let stable_addresses = addresses("tasks.web");
     wait_share(&lab, 0);
 
     let load = Load::start(&lab, &ports(&lab));
     for version in [2, 3] {
         manager.run(&format!("service update --env-add VERSION={version} --update-steps 0% web"));
         eventually("the name of the candidate", || {
-            let next = addresses("next.web").first().map(|it| SocketAddr::new(*it, 8080));
+            let next = addresses("next.web").first().map(|address| SocketAddr::new(*address, 8080));
             Ok(next.is_some_and(|at| {
-                clients[0].whoami(at).is_ok_and(|it| it["version"] == version.to_string())
+                clients[0].whoami(at).is_ok_and(|answer| answer["version"] == version.to_string())
             }))
         })
         .unwrap();

@@ -34,10 +34,12 @@ mod slow {
         lab.node(0).run(&authority.consent);
         lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
         let phases = ["/order-plz", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"];
-        for (number, phase) in phases.map(|it| format!("POST {it}")).iter().enumerate() {
-            let (host, leader) = (format!("{number}.example.com"), lab.node(leader(&lab)));
+        for (number, phase) in phases.map(|phase| format!("POST {phase}")).iter().enumerate() {
+            let host = format!("{number}.example.com");
+            let leader = lab.node(leader(&lab));
             Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
-            let (before, start) = (authority.count(phase), Instant::now());
+            let before = authority.count(phase);
+            let start = Instant::now();
             std::thread::scope(|scope| {
                 scope.spawn(|| {
                     leader
@@ -53,8 +55,9 @@ mod slow {
             let site = Site::https(&host, &authority.root).unwrap();
             site.wait(&lab, 0..3).unwrap();
             println!("{phase}: {:?}", start.elapsed());
-            let served =
-                addresses(&lab).into_iter().map(|it| lab.outside(|| site.certificate(it)).unwrap());
+            let served = addresses(&lab)
+                .into_iter()
+                .map(|address| lab.outside(|| site.certificate(address)).unwrap());
             assert_eq!(
                 (served.collect::<BTreeSet<_>>().len(), authority.issued()),
                 (1, number + 1),
@@ -85,7 +88,8 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
         return;
     };
     let authority = Authority::start(&lab, &[HOST], lab.outside_addresses()[0]).unwrap();
-    let (manager, dir) = (lab.node(0), lab.dir().display().to_string());
+    let manager = lab.node(0);
+    let dir = lab.dir().display().to_string();
     let deploy = deploy_command(&lab);
     manager.refuses(&deploy, "swarmctl update --acme");
     assert_eq!(authority.count("POST"), 0);
@@ -140,7 +144,8 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     else {
         return;
     };
-    let (manager, dir) = (lab.node(0), lab.dir().display());
+    let manager = lab.node(0);
+    let dir = lab.dir().display();
     let [old, new] = ["old", "new"].map(|name| {
         Site::https(HOST, &self_signed(lab.dir(), name, "DNS:*.example.com").unwrap()).unwrap()
     });
@@ -157,7 +162,8 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     let load = start_load(&lab, 2);
     let floods: Vec<_> = (0..4)
         .map(|_| {
-            let (site, at) = (new.clone(), lab.node(1).address());
+            let site = new.clone();
+            let at = lab.node(1).address();
             lab.stay_outside(move || {
                 (0..short_or_long(300, 5000)).try_for_each(|_| site.certificate(at).map(drop))
             })
@@ -165,7 +171,7 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
         .collect();
     floods.into_iter().for_each(|flood| flood.join().unwrap().unwrap());
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
-    assert!(lab.nodes().iter().all(|it| !it.log_tail(1000).contains("lost=1")));
+    assert!(lab.nodes().iter().all(|node| !node.log_tail(1000).contains("lost=1")));
     assert_eq!(manager.run("service ps -q web"), tasks);
 
     // A daemon that starts without a manager leaves the proxy its keys.

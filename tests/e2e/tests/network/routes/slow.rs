@@ -67,11 +67,14 @@ fn location(response: &Response) -> &str {
 
 /// The header with which a browser returns the cookies of a response, which must all be for HTTPS.
 fn cookies(response: &Response) -> String {
-    let pairs = response.headers("set-cookie").map(|cookie| {
-        assert!(cookie.to_lowercase().contains("; secure"), "{cookie}");
-        cookie.split(';').next().unwrap()
-    });
-    let pairs: Vec<_> = pairs.filter(|pair| !pair.ends_with("=deleted")).collect();
+    let pairs: Vec<_> = response
+        .headers("set-cookie")
+        .map(|cookie| {
+            assert!(cookie.to_lowercase().contains("; secure"), "{cookie}");
+            cookie.split(';').next().unwrap()
+        })
+        .filter(|pair| !pair.ends_with("=deleted"))
+        .collect();
     assert!(!pairs.is_empty(), "{}", response.head);
     format!("Cookie: {}", pairs.join("; "))
 }

@@ -13,7 +13,9 @@ const INSPECT: &str = "service inspect --pretty web";
 #[test]
 fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     let Some(lab) = swarm(1, 2) else { return };
-    let (manager, site, nodes) = (lab.node(0), Site::http("service"), addresses(&lab));
+    let manager = lab.node(0);
+    let site = Site::http("service");
+    let nodes = addresses(&lab);
     manager.run(ON_ALL_NODES);
     manager.run(&format!("{CREATE} --name web {PLAIN} --update-match header:X-Beta=1 web:1"));
     let is_new = |node: usize, header: &str| {
@@ -28,7 +30,7 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
             "service update -q --env-add VERSION={version} --update-steps shadow-50%,0% web"
         ));
         let tasks = manager.run("service ps --filter desired-state=running web");
-        let candidate = tasks.lines().find(|it| it.contains("candidate")).unwrap();
+        let candidate = tasks.lines().find(|line| line.contains("candidate")).unwrap();
         wait_output(manager, &format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
     }
     manager.run("service promote web");
@@ -42,8 +44,11 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     let visitors: Vec<_> = (0..short_or_long(300, 1000))
         .map(|number| {
             let response = lab.outside(|| site.request(nodes[number % 3], "GET /", &[])).unwrap();
-            let cookie =
-                response.head.split([' ', ';']).find(|it| it.starts_with("swarm-trial=")).unwrap();
+            let cookie = response
+                .head
+                .split([' ', ';'])
+                .find(|part| part.starts_with("swarm-trial="))
+                .unwrap();
             (number, format!("Cookie: {cookie}"), response.text().contains("version 2"))
         })
         .collect();
@@ -63,7 +68,8 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
 #[test]
 fn only_errors_above_the_stable_rate_roll_back() {
     let Some(lab) = swarm(1, 0) else { return };
-    let (manager, port) = (lab.node(0), [SocketAddr::new(lab.node(0).address(), 80)]);
+    let manager = lab.node(0);
+    let port = [SocketAddr::new(lab.node(0).address(), 80)];
     manager.run(&format!("{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"));
     let trial = "service update -d --update-steps 50%:1s --update-max-error-rate 2%";
     manager.run(&format!("{trial} --env-add FAULT=error web"));
@@ -120,7 +126,8 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
     else {
         return;
     };
-    let (manager, hosts) = (lab.node(0), ["web.example.com", "chat.example.com"]);
+    let manager = lab.node(0);
+    let hosts = ["web.example.com", "chat.example.com"];
     let authority = Authority::start(&lab, &hosts, manager.address()).unwrap();
     manager.run(&authority.consent);
     for (name, host) in ["web", "chat"].into_iter().zip(hosts) {

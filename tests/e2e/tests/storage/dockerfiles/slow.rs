@@ -33,7 +33,7 @@ impl Swarm {
             Ok((debian.base()?, runtime, debian.packages(tools)?))
         });
         let (base, runtime, mut tools) = packages?;
-        tools.retain(|tool| runtime.iter().all(|it| it.file_name() != tool.file_name()));
+        tools.retain(|tool| runtime.iter().all(|file| file.file_name() != tool.file_name()));
         lab.form_swarm(1, 1).unwrap();
         let base = applications::base(&base).unwrap();
         let layers = [&base, &layer(&runtime).unwrap(), &layer(&tools).unwrap()];
@@ -50,7 +50,8 @@ impl Swarm {
 
     /// Builds a new copy of the project on a node, and returns the digest of the image.
     fn build(&self, node: usize, options: &str) -> String {
-        let (node, language) = (self.lab.node(node), self.language);
+        let node = self.lab.node(node);
+        let language = self.language;
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("projects");
         let dir = tempfile::tempdir_in(self.lab.dir()).unwrap();
         let context = dir.path().join("context");
@@ -66,7 +67,8 @@ impl Swarm {
 
     /// Runs the image on both nodes.
     fn answers(&self) {
-        let (lab, language) = (&self.lab, self.language);
+        let lab = &self.lab;
+        let language = self.language;
         let create = "service create --detach --name shop --mode global --network host";
         lab.node(0).run(&format!("{create} {language}-shop:1"));
         for node in lab.nodes() {
@@ -134,7 +136,8 @@ fn python_with_a_package_from_a_server() {
     let Some(swarm) = Swarm::new("python", &["python3"], &["python3-pip", "python3-wheel"]) else {
         return;
     };
-    let (lab, name) = (&swarm.lab, "greeting-1.0-py3-none-any.whl");
+    let lab = &swarm.lab;
+    let name = "greeting-1.0-py3-none-any.whl";
     let wheels = lab.dir().join("wheels");
     swarm.build(1, &format!("--target wheels --output {}", wheels.display()));
     let wheel = std::fs::read(wheels.join(name)).unwrap();

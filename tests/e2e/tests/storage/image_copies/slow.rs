@@ -40,7 +40,8 @@ fn backup_restores_built_images_and_lost_ones_are_named() {
     lab.form_swarm(1, 1).unwrap();
     build(&lab, 1, "1");
     create(lab.node(0), "");
-    let (key, file) = (lab.dir().join("key"), lab.dir().join("backup"));
+    let key = lab.dir().join("key");
+    let file = lab.dir().join("backup");
     std::fs::write(&key, "correct horse").unwrap();
     let arguments = format!("--key-file {} {}", key.display(), file.display());
     lab.node(0).run(&format!("backup --images {arguments}"));
@@ -73,7 +74,8 @@ fn load_large(lab: &Lab, node: &Node, name: &str) -> String {
     random.read_exact(&mut content).unwrap();
     let mut files = LayerFiles::default();
     files.add_file("data", 0o644, &content).unwrap();
-    let (layer, archive) = (files.finish().unwrap(), lab.dir().join("large.tar"));
+    let layer = files.finish().unwrap();
+    let archive = lab.dir().join("large.tar");
     write_image(name, &json!({ "Cmd": ["/data"] }), &[&layer], &archive).unwrap();
     node.run(&format!("image load {}", archive.display()));
     let id = node.run(&format!("image inspect --format {{{{.Id}}}} {name}"));
@@ -122,7 +124,8 @@ fn copy_continues_after_a_kill_of_each_party() {
         let name = format!("localhost/large:{party}");
         let id = load_large(&lab, source, &name);
         let leader = leader(&lab);
-        let (leader, target) = (lab.node(leader), lab.node((leader + 1) % 3));
+        let target = lab.node((leader + 1) % 3);
+        let leader = lab.node(leader);
         leader.run(&format!("service create --detach --name {party} --replicas 0 {name}"));
         eventually("the start of the copy", || Ok(is_receiving(target))).unwrap();
         signal(target, STOP);
@@ -180,7 +183,8 @@ fn signatures_and_images_without_a_name_survive_their_node() {
         let from = Path::new(env!("CARGO_MANIFEST_DIR")).join(crate::signatures::KEYS);
         std::fs::copy(from.join(name), lab.dir().join(name)).unwrap();
     }
-    let (manager, worker) = (lab.node(0), lab.node(1));
+    let manager = lab.node(0);
+    let worker = lab.node(1);
     let options = "--network host --update-monitor 0s --replicas 0";
     manager.run(&format!("service create --name old {options} {unnamed}"));
     manager.run(&format!("service create --name new {options} {signed}"));

@@ -33,8 +33,7 @@ fn docker_manages_plugins_and_readers_only_see_them() {
     let asked = docker.sh(&install).unwrap();
     assert!(asked.contains("capabilities: [CAP_SYS_ADMIN]"), "{asked}");
     refuses(&install, "already exists");
-    let list = docker.sh("docker plugin ls -f enabled=true -f capability=volumedriver");
-    let list = list.unwrap();
+    let list = docker.sh("docker plugin ls -f enabled=true -f capability=volumedriver").unwrap();
     assert!(list.contains(&name) && !list.contains('\x1b'), "{list}");
     assert_eq!(docker.sh("docker plugin ls -qf enabled=false").unwrap(), "");
     let script = format!(
@@ -78,7 +77,8 @@ fn service_uses_the_plugin_of_another_node() {
     let Some((mut lab, publisher)) = Publisher::with_swarm(1, &[]) else {
         return;
     };
-    let (manager, name) = (lab.node(0), publisher.name("team/rclone"));
+    let manager = lab.node(0);
+    let name = publisher.name("team/rclone");
     let options =
         "volume-opt=remote=/remote,volume-opt=vfs-cache-mode=writes,volume-opt=vfs-write-back=0s";
     start_writer(
@@ -134,7 +134,8 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     node.run("plugin set nas args=");
     node.run("plugin enable nas");
 
-    let (remote, away) = (&publisher.remote, lab.dir().join("away"));
+    let remote = &publisher.remote;
+    let away = lab.dir().join("away");
     std::fs::rename(remote, &away).unwrap();
     node.signal(node.pids_of("rclone").unwrap()[0], 9).unwrap();
     let error = || node.run("plugin ls --no-trunc --format {{.Error}}");
@@ -162,7 +163,8 @@ fn only_the_answer_yes_grants_privileges() {
     let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else {
         return;
     };
-    let (node, name) = (lab.node(0), publisher.name("team/rclone"));
+    let node = lab.node(0);
+    let name = publisher.name("team/rclone");
     let ctl = node.ctl_command(&["plugin", "install", &name]);
     let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
     let install = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");

@@ -36,7 +36,8 @@ fn cosign(lab: &Lab, program: &Path, line: &str) -> Result<String> {
 
 #[test]
 fn cosign_and_swarm_verify_each_other() {
-    let Some([cosign_2, cosign_3]) = install("2.6").and_then(|it| Some([it, install("3.0")?]))
+    let Some([cosign_2, cosign_3]) =
+        install("2.6").and_then(|older| Some([older, install("3.0")?]))
     else {
         return;
     };

@@ -37,7 +37,6 @@ pub(super) fn backup_has_its_images(stored: &Stored, manager: usize) {
     std::fs::write(&key, "testtest").unwrap();
     let backup = stored.dir.join("images.backup");
     let files = format!("--key-file {} {}", key.display(), backup.display());
-    let summary = stored.ctl(manager, &format!("backup verify {files}"));
-    let summary = summary.unwrap();
+    let summary = stored.ctl(manager, &format!("backup verify {files}")).unwrap();
     assert!(summary.contains(", 1 image"), "{summary}");
 }

@@ -40,7 +40,8 @@ impl<'a> Writer<'a> {
 
     /// The node of the task, and the other worker.
     fn nodes(&self) -> (&'a Node, &'a Node) {
-        let (lab, home) = (self.lab, node_of(self.lab, "writer"));
+        let lab = self.lab;
+        let home = node_of(self.lab, "writer");
         let last = lab.nodes().len() - 1;
         (lab.node(home), lab.node(if home == last { last - 1 } else { last }))
     }
@@ -88,7 +89,8 @@ fn file(node: &Node, volume: &str, name: &str) -> PathBuf {
 }
 
 pub(super) fn task_follows_both_of_its_volumes(writer: &Writer<'_>) {
-    let ((source, target), manager) = (writer.nodes(), writer.lab.node(0));
+    let (source, target) = writer.nodes();
+    let manager = writer.lab.node(0);
     let to = |node: &Node| format!("volume move rows --to {}", node.name());
     manager.refuses(&to(source), "is already on node");
     manager.refuses(&to(manager), "service writer cannot run on node");
@@ -156,7 +158,8 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
     for has_copy in [true, false].repeat(3) {
         let obstacle = (!has_copy).then(|| prevent_copies(node));
         node.run(&format!("volume export counts --output {}", archive.display()));
-        let (first, last) = (lines("*first"), lines("*last"));
+        let first = lines("*first");
+        let last = lines("*last");
         assert!((last..=last + 1).contains(&first), "{first} and {last}");
         obstacle.into_iter().try_for_each(std::fs::remove_file).unwrap();
     }
@@ -165,7 +168,8 @@ pub(super) fn export_has_the_files_of_one_moment(writer: &Writer<'_>) {
 }
 
 pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
-    let ((node, _), manager) = (writer.nodes(), writer.lab.node(0));
+    let (node, _) = writer.nodes();
+    let manager = writer.lab.node(0);
     // The export reads this before the log, and waits because it fits into no buffer.
     let ballast = file(node, "rows", "ballast");
     std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
@@ -213,7 +217,8 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
 }
 
 pub(super) fn drain_moves_volumes(writer: &Writer<'_>) {
-    let ((source, target), manager) = (writer.nodes(), writer.lab.node(0));
+    let (source, target) = writer.nodes();
+    let manager = writer.lab.node(0);
     let name = source.name();
     manager.run(&format!("node update --availability drain --move-volumes --wait {name}"));
     writer.assert_moved(source, target);

@@ -30,45 +30,49 @@ const fn column(
 }
 
 static COLUMNS: [Column; 31] = [
-    column(&["pid"], "PID", |it, _| it.pid.to_string()),
-    column(&["ppid"], "PPID", |it, _| it.parent.to_string()),
-    column(&["pgid", "pgrp"], "PGID", |it, _| it.group.to_string()),
-    column(&["sid", "sess"], "SID", |it, _| it.session.to_string()),
+    column(&["pid"], "PID", |process, _| process.pid.to_string()),
+    column(&["ppid"], "PPID", |process, _| process.parent.to_string()),
+    column(&["pgid", "pgrp"], "PGID", |process, _| process.group.to_string()),
+    column(&["sid", "sess"], "SID", |process, _| process.session.to_string()),
     column(&["user", "euser", "uname"], "USER", user),
-    column(&["uid", "euid"], "UID", |it, _| it.uid.to_string()),
-    column(&["gid", "egid"], "GID", |it, _| it.gid.to_string()),
-    column(&["comm", "ucomm"], "COMMAND", |it, _| name(it)),
-    column(&["ucmd"], "CMD", |it, _| name(it)),
-    column(&["args", "command"], "COMMAND", |it, _| arguments(it)),
-    column(&["cmd"], "CMD", |it, _| arguments(it)),
-    column(&["c"], "C", |it, machine| (cpu_permille(it, machine) / 10).min(99).to_string()),
-    column(&["%cpu", "pcpu"], "%CPU", |it, machine| tenths(cpu_permille(it, machine))),
-    column(&["%mem", "pmem"], "%MEM", |it, machine| {
-        let resident = it.resident_pages * machine.page_bytes;
+    column(&["uid", "euid"], "UID", |process, _| process.uid.to_string()),
+    column(&["gid", "egid"], "GID", |process, _| process.gid.to_string()),
+    column(&["comm", "ucomm"], "COMMAND", |process, _| name(process)),
+    column(&["ucmd"], "CMD", |process, _| name(process)),
+    column(&["args", "command"], "COMMAND", |process, _| arguments(process)),
+    column(&["cmd"], "CMD", |process, _| arguments(process)),
+    column(&["c"], "C", |process, machine| {
+        (cpu_permille(process, machine) / 10).min(99).to_string()
+    }),
+    column(&["%cpu", "pcpu"], "%CPU", |process, machine| tenths(cpu_permille(process, machine))),
+    column(&["%mem", "pmem"], "%MEM", |process, machine| {
+        let resident = process.resident_pages * machine.page_bytes;
         let permille = (1000 * resident).checked_div(machine.memory_bytes);
         tenths(permille.unwrap_or(0).min(999))
     }),
-    column(&["vsz", "vsize"], "VSZ", |it, _| (it.virtual_bytes / 1024).to_string()),
-    column(&["rss", "rssize"], "RSS", |it, machine| {
-        (it.resident_pages * machine.page_bytes / 1024).to_string()
+    column(&["vsz", "vsize"], "VSZ", |process, _| (process.virtual_bytes / 1024).to_string()),
+    column(&["rss", "rssize"], "RSS", |process, machine| {
+        (process.resident_pages * machine.page_bytes / 1024).to_string()
     }),
-    column(&["tty", "tt"], "TT", |it, _| terminal(it.terminal)),
-    column(&["tname"], "TTY", |it, _| terminal(it.terminal)),
-    column(&["stat"], "STAT", |it, _| state(it)),
-    column(&["s", "state"], "S", |it, _| it.state.to_string()),
+    column(&["tty", "tt"], "TT", |process, _| terminal(process.terminal)),
+    column(&["tname"], "TTY", |process, _| terminal(process.terminal)),
+    column(&["stat"], "STAT", |process, _| state(process)),
+    column(&["s", "state"], "S", |process, _| process.state.to_string()),
     column(&["stime"], "STIME", start),
     column(&["start_time"], "START", start),
-    column(&["time", "cputime"], "TIME", |it, machine| clock(it.cpu / machine.ticks_per_sec, 3)),
-    column(&["bsdtime"], "TIME", |it, machine| {
-        let secs = it.cpu / machine.ticks_per_sec;
+    column(&["time", "cputime"], "TIME", |process, machine| {
+        clock(process.cpu / machine.ticks_per_sec, 3)
+    }),
+    column(&["bsdtime"], "TIME", |process, machine| {
+        let secs = process.cpu / machine.ticks_per_sec;
         format!("{}:{:02}", secs / 60, secs % 60)
     }),
-    column(&["etime"], "ELAPSED", |it, machine| clock(age(it, machine).as_secs(), 2)),
-    column(&["etimes"], "ELAPSED", |it, machine| age(it, machine).as_secs().to_string()),
-    column(&["ni", "nice"], "NI", |it, _| it.nice.to_string()),
-    column(&["pri"], "PRI", |it, _| (39 - it.priority).to_string()),
-    column(&["nlwp"], "NLWP", |it, _| it.threads.to_string()),
-    column(&["thcount"], "THCNT", |it, _| it.threads.to_string()),
+    column(&["etime"], "ELAPSED", |process, machine| clock(age(process, machine).as_secs(), 2)),
+    column(&["etimes"], "ELAPSED", |process, machine| age(process, machine).as_secs().to_string()),
+    column(&["ni", "nice"], "NI", |process, _| process.nice.to_string()),
+    column(&["pri"], "PRI", |process, _| (39 - process.priority).to_string()),
+    column(&["nlwp"], "NLWP", |process, _| process.threads.to_string()),
+    column(&["thcount"], "THCNT", |process, _| process.threads.to_string()),
     // Not for users: the format of `-f` has names in a column with this title.
     column(&["UID"], "UID", user),
 ];
@@ -83,7 +87,7 @@ const BSD_USER: &str = "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String> {
     let mut format = "";
     let mut own = vec![];
-    let mut words = arguments.iter().flat_map(|it| it.split_ascii_whitespace());
+    let mut words = arguments.iter().flat_map(|argument| argument.split_ascii_whitespace());
     while let Some(word) = words.next() {
         if word.starts_with("--") {
             return Err(unsupported(word));
@@ -122,8 +126,12 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<&'static Column>, String
 }
 
 fn unsupported(word: &str) -> String {
-    let names = COLUMNS.iter().filter_map(|column| column.names.first());
-    let names: Vec<&str> = names.copied().filter(|name| *name != "UID").collect();
+    let names: Vec<&str> = COLUMNS
+        .iter()
+        .filter_map(|column| column.names.first())
+        .copied()
+        .filter(|name| *name != "UID")
+        .collect();
     let names = names.join(",");
     format!("ps does not support {word:?} here: use -ef, aux, or -o with a list of {names}")
 }
@@ -158,8 +166,9 @@ fn state(process: &Process) -> String {
         (process.session == process.pid, 's'),
         (process.threads > 1, 'l'),
         (process.foreground == process.group, '+'),
-    ];
-    let properties = properties.into_iter().filter(|(has, _)| *has);
+    ]
+    .into_iter()
+    .filter(|(has, _)| *has);
     let letters = properties.map(|(_, letter)| letter);
     std::iter::once(process.state).chain(letters).collect()
 }
@@ -198,7 +207,8 @@ fn tenths(permille: u64) -> String {
 /// Time of the start today, otherwise the day or the year. In UTC.
 fn start(process: &Process, machine: &Machine) -> String {
     // 2026-01-31T12:00:00Z
-    let (start, now) = (started(process, machine).to_string(), machine.now.to_string());
+    let start = started(process, machine).to_string();
+    let now = machine.now.to_string();
     if start[..10] == now[..10] {
         return start[11..16].to_owned();
     }
@@ -211,7 +221,8 @@ fn start(process: &Process, machine: &Machine) -> String {
 
 /// A duration such as `1-02:03:04`, with at least this number of parts.
 fn clock(secs: u64, parts: usize) -> String {
-    let (days, hours) = (secs / 86_400, secs / 3600 % 24);
+    let days = secs / 86_400;
+    let hours = secs / 3600 % 24;
     let rest = format!("{:02}:{:02}", secs / 60 % 60, secs % 60);
     match (days, hours) {
         (0, 0) if parts < 3 => rest,
@@ -227,7 +238,7 @@ mod tests {
     fn titles(arguments: &str) -> String {
         let arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
         match parse(&arguments) {
-            Ok(columns) => columns.iter().map(|it| it.title).collect::<Vec<_>>().join(" "),
+            Ok(columns) => columns.iter().map(|column| column.title).collect::<Vec<_>>().join(" "),
             Err(problem) => problem,
         }
     }
@@ -293,7 +304,7 @@ mod tests {
         };
         let show = |process: &Process, names: &str| {
             let columns = parse(&["-o".to_owned(), names.to_owned()]).unwrap();
-            let values = columns.iter().map(|it| (it.value)(process, &machine));
+            let values = columns.iter().map(|column| (column.value)(process, &machine));
             values.collect::<Vec<_>>().join("|")
         };
         assert_eq!(show(&process, FULL), "root|7|1|10|11:43|pts/1|00:01:40|web -p 80");

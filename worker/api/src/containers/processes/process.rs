@@ -44,7 +44,7 @@ impl Process {
         let mut arguments = vec![];
         let limit = arguments_bytes.min(ARGUMENTS_BYTES_MAX) as u64;
         let read = File::open(file("cmdline"));
-        let _ = read.and_then(|it| it.take(limit).read_to_end(&mut arguments));
+        let _ = read.and_then(|file| file.take(limit).read_to_end(&mut arguments));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut process = Self::parse(&text(&stat), &text(&status))?;
         let arguments = text(&arguments).replace('\0', " ");
@@ -65,8 +65,8 @@ impl Process {
         let status = |name: &str, column: usize| {
             let mut lines = status.lines();
             let values = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-            let value = values.and_then(|it| it.split_ascii_whitespace().nth(column));
-            value.and_then(|it| it.parse::<u32>().ok()).unwrap_or_default()
+            let value = values.and_then(|values| values.split_ascii_whitespace().nth(column));
+            value.and_then(|value| value.parse::<u32>().ok()).unwrap_or_default()
         };
         Some(Self {
             pid: pid.parse().ok()?,

@@ -228,7 +228,8 @@ impl Planner<'_> {
         }
         let fail = |problem: String| Error::new(at.lines, problem);
         let mount = options.mount().map_err(fail)?;
-        let (mut path, mut id) = (mount.source.clone(), mount.id.clone());
+        let mut path = mount.source.clone();
+        let mut id = mount.id.clone();
         let base_name = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
         let mut target = match mount.kind {
             MountKind::Secret | MountKind::Ssh if mount.target.is_empty() => String::new(),

@@ -168,8 +168,8 @@ impl Node {
         assert!(machine.files("network/sandboxes").is_empty(), "{what}");
         assert!(!machine.executor().image_in_use(&machine.image), "{what}");
         let volumes = machine.volumes().list();
-        let is_unused = |it: &VolumeSummary| {
-            ["db", "media"].contains(&it.volume.name.as_str()) && it.tasks.is_empty()
+        let is_unused = |summary: &VolumeSummary| {
+            ["db", "media"].contains(&summary.volume.name.as_str()) && summary.tasks.is_empty()
         };
         assert!(volumes.iter().all(is_unused), "{what}: {volumes:?}");
         // After a crash, the next daemon can repeat a request to unmount, which the plugin rejects.
@@ -280,7 +280,7 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
         node.restart();
         let machine = &node.machine;
         let controller = machine.controller(&task);
-        let has_exited = seen.iter().filter(|it| **it == ("disconnect", 0)).count() > 0;
+        let has_exited = seen.iter().filter(|call| **call == ("disconnect", 0)).count() > 0;
         if has_exited {
             controller.remove().await.unwrap();
         } else if number % 2 == 0 {
@@ -316,8 +316,7 @@ async fn requests_to_resources_can_be_repeated() {
     drop(first);
     let mut second = new(&task);
     drive(&*controller, &mut task, TaskState::Ready).await;
-    let container = shared.runtime.attach(&task.id.to_string()).await;
-    let container = container.unwrap().unwrap();
+    let container = shared.runtime.attach(&task.id.to_string()).await.unwrap().unwrap();
     for resource in RESOURCES {
         resource.connect(&mut second, &container).await.unwrap();
     }

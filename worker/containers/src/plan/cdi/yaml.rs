@@ -161,8 +161,11 @@ impl Reader {
                 (scalar, anchor_id)
             }
             Event::Alias { anchor_id, .. } => {
-                let target = self.anchors.get(&anchor_id).cloned();
-                let target = target.ok_or("the alias is part of its own anchor")?;
+                let target = self
+                    .anchors
+                    .get(&anchor_id)
+                    .cloned()
+                    .ok_or("the alias is part of its own anchor")?;
                 self.admit(target.count, target.height)?;
                 (target, 0)
             }

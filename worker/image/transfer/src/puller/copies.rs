@@ -44,7 +44,8 @@ impl ImagePuller {
 
     /// Gives the tag of a task to an image that has arrived as a copy. The task does not need it.
     pub(super) async fn tag_copy(&self, name: &Reference) {
-        let (images, tag) = (self.shared.images.clone(), name.clone());
+        let images = self.shared.images.clone();
+        let tag = name.clone();
         if let Err(error) = blocking(move || images.tag_copy(&tag)).await {
             let error = executor::Error::fatal(&error);
             tracing::warn!(image = %name, %error, "failed to tag image");

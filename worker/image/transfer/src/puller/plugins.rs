@@ -33,7 +33,8 @@ impl ImagePuller {
         let descriptor = client.resolve(name, credentials).await?;
         let digest = descriptor.digest;
         let (manifest, _) = manifests(client, name, descriptor, credentials).await?;
-        let (kind, count) = (&manifest.config.media_type, manifest.layers.len());
+        let kind = &manifest.config.media_type;
+        let count = manifest.layers.len();
         let count_max = image::Limits::default().layers_max;
         let reason = if kind != PLUGIN_CONFIG {
             format!("its configuration has the type {kind:?} instead of {PLUGIN_CONFIG}")
@@ -64,7 +65,9 @@ impl ImagePuller {
             names.push(name.clone());
             let download = self.shared.registry.download(&plugin.name, layer, credentials);
             let mut archive = Archive::Registry(Box::new(download));
-            let (images, layer, dir) = (self.shared.images.clone(), layer.clone(), dir.to_owned());
+            let images = self.shared.images.clone();
+            let layer = layer.clone();
+            let dir = dir.to_owned();
             let unpack = move |reader| images.unpack_to(&layer, reader, &dir, &name);
             let is_opaque = store_with(&plugin.name, &mut archive, unpack).await?;
             if is_opaque {

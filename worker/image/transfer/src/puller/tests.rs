@@ -33,9 +33,9 @@ async fn errors_of_other_nodes_contain_their_cause() {
     let registry = Client::new(registry::Options::default());
     let puller = ImagePuller::new(images, registry, Some(Arc::new(Disconnected)));
     let image = format!("web@{}", Digest::of(b"")).parse().unwrap();
-    let (node, addr) = (NodeId::from_number(1), Ipv4Addr::LOCALHOST.into());
-    let error = puller.pull_from_node(&image, node, addr).await.unwrap_err();
-    let error = error.to_string();
+    let node = NodeId::from_number(1);
+    let addr = Ipv4Addr::LOCALHOST.into();
+    let error = puller.pull_from_node(&image, node, addr).await.unwrap_err().to_string();
     assert!(error.ends_with("failed to connect: no route to host"), "{error}");
 }
 
@@ -55,7 +55,7 @@ async fn damaged_layers_are_downloaded_again() {
     puller.pull(&name, None, Arc::new(|_| {})).await.unwrap();
     assert!(images.find(&name).is_some());
     let requests = registry.requests();
-    let blobs = requests.iter().filter(|it| it.endpoint == Endpoint::Blob);
+    let blobs = requests.iter().filter(|request| request.endpoint == Endpoint::Blob);
     assert_eq!(blobs.count(), 4);
 }
 
@@ -73,7 +73,7 @@ async fn caches_may_need_a_minute_for_the_first_bytes() {
     let pull = puller.pull(&name, None, Arc::new(|_| {}));
     let skip_minute = async {
         let is_blob = |request: &test_registry::Request| request.endpoint == Endpoint::Blob;
-        while registry.requests().iter().filter(|it| is_blob(it)).count() < 2 {
+        while registry.requests().iter().filter(|request| is_blob(request)).count() < 2 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         tokio::time::pause();
@@ -172,12 +172,14 @@ async fn tasks_do_not_ask_a_broken_registry_one_after_the_other() {
 #[tokio::test]
 async fn slow_downloads_do_not_stop_those_from_other_registries() {
     let [slow, other] = [(), ()].map(|()| Registry::start(Settings::default()));
-    let (slow, other) = (slow.await.unwrap(), other.await.unwrap());
+    let slow = slow.await.unwrap();
+    let other = other.await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     let puller = puller(dir.path());
     let mut waiting = tokio::task::JoinSet::new();
     for number in 0..=DOWNLOADS_MAX {
-        let (repository, content) = (format!("slow/{number}"), format!("program {number}"));
+        let repository = format!("slow/{number}");
+        let content = format!("program {number}");
         let image = TestImage::new().layer(&[("web", &content, 0o755)]);
         slow.push(&repository, "1", &image);
         // After the configuration.
@@ -187,7 +189,8 @@ async fn slow_downloads_do_not_stop_those_from_other_registries() {
         waiting.spawn(async move { puller.prepare(&task).await });
     }
     let is_download = |request: &test_registry::Request| request.endpoint == Endpoint::Blob;
-    while slow.requests().iter().filter(|it| is_download(it)).count() < 2 * DOWNLOADS_MAX {
+    while slow.requests().iter().filter(|request| is_download(request)).count() < 2 * DOWNLOADS_MAX
+    {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let image = TestImage::new().layer(&[("web", "program", 0o755)]);

@@ -84,7 +84,8 @@ impl Desired {
         let known = self.networks.remove(&network);
         let is_new = known.is_none();
         let mut before = known.unwrap_or_default();
-        let (mut now, mut changed) = (HashMap::with_capacity(sets.len()), Vec::new());
+        let mut now = HashMap::with_capacity(sets.len());
+        let mut changed = Vec::new();
         for set in sets {
             if before.sets.remove(&set.owner).as_ref() != Some(&set) {
                 changed.push(Set::from(&set));
@@ -224,7 +225,9 @@ fn network_requests(
         removed: Vec::new(),
         retain: None,
     };
-    let (mut messages, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut part = Vec::new();
+    let mut bytes = 0;
     for set in sets {
         let length = set.encoded_len();
         if bytes + length > SETS_BYTES_MAX && !part.is_empty() {
@@ -274,7 +277,8 @@ mod tests {
     #[test]
     fn only_differences_are_sent() {
         let mut desired = Desired::default();
-        let (a, b) = (set("a", 1, "web"), set("b", 1, "db"));
+        let a = set("a", 1, "web");
+        let b = set("b", 1, "db");
         let requests = desired.set_network(records(vec![a.clone(), b.clone()]));
         assert_eq!(networks(&requests)[0].sets.len(), 2);
         let requests = desired.set_network(records(vec![a.clone(), set("b", 2, "db2")]));

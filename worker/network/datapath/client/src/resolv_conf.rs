@@ -157,8 +157,10 @@ mod tests {
         let user = ResolvConf::parse(
             "nameserver 127.0.0.1\nnameserver 127.0.0.11\nnameserver 10.1.0.9\noptions ndots:0",
         );
-        let (node, sandbox) = (QueryNamespace::Node, QueryNamespace::Sandbox);
-        let (hosts, users) = (&["127.0.0.53", "10.0.0.2"][..], &["127.0.0.1", "10.1.0.9"][..]);
+        let node = QueryNamespace::Node;
+        let sandbox = QueryNamespace::Sandbox;
+        let hosts = &["127.0.0.53", "10.0.0.2"][..];
+        let users = &["127.0.0.1", "10.1.0.9"][..];
         for (user, is_outward, servers, origin, keeps_single_labels) in [
             (&none, true, hosts, node, true),
             (&none, false, &[], sandbox, true),
@@ -167,7 +169,7 @@ mod tests {
         ] {
             let forwarding = ResolvConf::forwarding(&host, user, is_outward);
             let addresses: Vec<_> =
-                forwarding.servers.iter().map(|it| it.ip().to_string()).collect();
+                forwarding.servers.iter().map(|server| server.ip().to_string()).collect();
             assert_eq!(addresses, servers);
             assert_eq!(forwarding.origin, origin);
             assert_eq!(forwarding.keeps_single_labels, keeps_single_labels);

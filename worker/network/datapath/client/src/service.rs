@@ -386,8 +386,7 @@ impl Service {
             return Ok(Arc::clone(program));
         }
         let failed = |path| move |source| Error::Load { path, source };
-        let path = self.options.program.path(PROGRAM);
-        let path = path.map_err(failed("/proc/self/exe".into()))?;
+        let path = self.options.program.path(PROGRAM).map_err(failed("/proc/self/exe".into()))?;
         let load = move || DetachedProgram::load(PROGRAM, &path).map_err(failed(path));
         let program = tokio::task::spawn_blocking(load).await;
         let program = Arc::new(program.map_err(|_| Error::Ended)??);
@@ -400,7 +399,8 @@ impl Service {
         program: &Arc<DetachedProgram>,
         takes_over: bool,
     ) -> Result<std::os::unix::net::UnixStream, String> {
-        let (program, socket) = (Arc::clone(program), self.options.socket.clone());
+        let program = Arc::clone(program);
+        let socket = self.options.socket.clone();
         let flag = takes_over.then_some("--take-over");
         tokio::task::spawn_blocking(move || program.start(&socket, flag.as_slice()))
             .await

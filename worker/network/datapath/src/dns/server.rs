@@ -140,7 +140,8 @@ impl Server {
         });
         let ports = sandbox.ports;
         for is_udp in [true, false] {
-            let (shared, sandbox) = (Rc::clone(&self.shared), Rc::clone(&sandbox));
+            let shared = Rc::clone(&self.shared);
+            let sandbox = Rc::clone(&sandbox);
             self.shared.tasks.spawn_local(async move {
                 let end = sandbox.end.clone();
                 let serve = async {
@@ -297,7 +298,8 @@ impl Shared {
             Outcome::Ignore => {}
             Outcome::Forward => {
                 let packet = buffer[..length].to_vec();
-                let (shared, sandbox) = (Rc::clone(self), Rc::clone(sandbox));
+                let shared = Rc::clone(self);
+                let sandbox = Rc::clone(sandbox);
                 let forwarder = Self::forwarder(&sandbox);
                 self.tasks.spawn_local(async move {
                     let outcome = shared.forward(&forwarder, &packet, Transport::Udp).await;

@@ -29,7 +29,8 @@ pub(super) async fn serve(shared: &Rc<Shared>, sandbox: &Rc<Sandbox>) {
             continue;
         }
         sandbox.connections.set(sandbox.connections.get() + 1);
-        let (shared, sandbox) = (Rc::clone(shared), Rc::clone(sandbox));
+        let shared = Rc::clone(shared);
+        let sandbox = Rc::clone(sandbox);
         shared.tasks().clone().spawn_local(async move {
             // An error means that the client has closed the connection.
             let _ = serve_connection(&shared, &sandbox, stream).await;

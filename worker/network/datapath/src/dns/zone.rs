@@ -252,8 +252,7 @@ fn addresses<'s>(
     set: &'s RecordSet,
 ) -> impl Iterator<Item = (IpAddr, RecordRef)> + use<'s> {
     let record_ref = |task| RecordRef { owner: Rc::clone(owner), task };
-    let service = set.virtual_ips.iter();
-    let service = service.map(move |address| (*address, record_ref(None)));
+    let service = set.virtual_ips.iter().map(move |address| (*address, record_ref(None)));
     let tasks = set.tasks.iter().enumerate().flat_map(move |(index, task)| {
         let record_ref = move |address: &IpAddr| (*address, record_ref(Some(index)));
         task.addresses.iter().map(record_ref)

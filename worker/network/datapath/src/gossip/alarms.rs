@@ -41,7 +41,7 @@ impl Alarms {
     /// Removes the earliest alarm, if it is due.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<TimerEvent> {
         let first = self.pending.first_entry();
-        Some(first.filter(|it| it.key().0 <= now)?.remove())
+        Some(first.filter(|entry| entry.key().0 <= now)?.remove())
     }
 
     /// Waits for the first alarm that cannot wait for another event. May return earlier. Cancel safe.
@@ -51,8 +51,7 @@ impl Alarms {
             && self.set_for != Some(*at)
         {
             // Zero would stop the timer.
-            let left = at.saturating_duration_since(Instant::now());
-            let left = left.max(Duration::from_nanos(1));
+            let left = at.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
             let times = Itimerspec {
                 it_interval: Timespec::default(),
                 it_value: left.try_into().map_err(io::Error::other)?,
@@ -72,12 +71,13 @@ mod tests {
 
     #[tokio::test]
     async fn alarms_that_can_wait_follow_with_the_next_one() {
-        let (mut alarms, start) = (Alarms::new().unwrap(), Instant::now());
+        let mut alarms = Alarms::new().unwrap();
+        let start = Instant::now();
         for round in 1..=3 {
             let later = start + Duration::from_millis(10) * round;
             alarms.add(later, TimerEvent::PeerChanges);
             alarms.add(start, TimerEvent::Call);
-            alarms.wait(|it| *it == TimerEvent::Call).await.unwrap();
+            alarms.wait(|alarm| *alarm == TimerEvent::Call).await.unwrap();
             let now = Instant::now();
             let due: Vec<_> = std::iter::from_fn(|| alarms.take_due(now)).collect();
             assert_eq!(due, [TimerEvent::Call, TimerEvent::PeerChanges]);

@@ -149,8 +149,10 @@ fn put_identity(identity: &Identity, bytes: &mut Vec<u8>) {
 fn take_identity(buf: &mut impl Buf) -> Result<Identity, Error> {
     let mut id = [0; ID_LEN];
     buf.try_copy_to_slice(&mut id).map_err(|_| Error::Short)?;
-    let node = std::str::from_utf8(&id).ok().and_then(|id| id.parse().ok());
-    let node = node.ok_or(Error::Meaningless("node id"))?;
+    let node = std::str::from_utf8(&id)
+        .ok()
+        .and_then(|id| id.parse().ok())
+        .ok_or(Error::Meaningless("node id"))?;
     let generation = buf.try_get_u64().map_err(|_| Error::Short)?;
     let address: IpAddr = match byte(buf)? {
         4 => octets::<4>(buf)?.into(),

@@ -116,7 +116,7 @@ impl Swim {
             return;
         };
         if let Message::Ack(number) = header.message {
-            self.unanswered.take_if(|it| *it == (header.src.node, number));
+            self.unanswered.take_if(|probe| *probe == (header.src.node, number));
         }
         let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
         // With a new generation, foca ignores packets for the old one, and sends no probes until it
@@ -213,7 +213,9 @@ impl Swim {
             self.note_change();
         }
         while let Some((to, content)) = self.runtime.to_send() {
-            if let Ok(Message::Ping(number)) = Codec.decode_header(&*content).map(|it| it.message) {
+            if let Ok(Message::Ping(number)) =
+                Codec.decode_header(&*content).map(|header| header.message)
+            {
                 self.unanswered = Some((to.node, number));
             }
             // The managers have the latest address.

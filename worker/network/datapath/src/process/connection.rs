@@ -29,7 +29,8 @@ async fn serve_requests(state: &Rc<ProcessState>, channel: &mut Channel) -> io::
     }
     let welcome = Hello { protocol: PROTOCOL, release: state.release().to_owned() };
     send_response(channel, request.id, ResponseKind::Welcome(welcome)).await?;
-    let (rank, mut peers) = (state.register_daemon(), state.peers());
+    let rank = state.register_daemon();
+    let mut peers = state.peers();
     peers.mark_changed();
     loop {
         tokio::select! {

@@ -92,8 +92,11 @@ impl ProcessState {
         let mut peers = self.peers.subscribe();
         while peers.changed().await.is_ok() {
             let states = peers.borrow_and_update();
-            let down = states.iter().filter(|(_, state)| **state == Liveness::Down);
-            let down = down.map(|(node, _)| *node).collect();
+            let down = states
+                .iter()
+                .filter(|(_, state)| **state == Liveness::Down)
+                .map(|(node, _)| *node)
+                .collect();
             self.dns.zone().borrow_mut().set_down(down);
         }
     }
@@ -127,8 +130,8 @@ impl ProcessState {
             }
             RequestKind::SetTunnel(tunnel) => self.encryption.set(tunnel.parse()?)?,
             RequestKind::AdoptDevice(name) => {
-                let device = descriptors.into_iter().next();
-                let device = device.context("the device's descriptor is missing")?;
+                let device =
+                    descriptors.into_iter().next().context("the device's descriptor is missing")?;
                 self.encryption.adopt(name, device);
             }
             RequestKind::Retain(retain) => self.retain(&retain)?,

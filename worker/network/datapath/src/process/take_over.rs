@@ -29,8 +29,7 @@ pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result
     let receive = async {
         send(&mut channel, RequestKind::HandOver(Empty {})).await?;
         loop {
-            let frame = channel.receive().await?;
-            let frame = frame.context("the process to replace has ended")?;
+            let frame = channel.receive().await?.context("the process to replace has ended")?;
             match frame.decode::<Response>()?.kind {
                 Some(ResponseKind::Item(Request { kind: Some(kind), .. })) => {
                     state.handle_request(kind, frame.descriptors)?;
@@ -91,8 +90,7 @@ async fn offer(
         channel.send(&item, &descriptors).await?;
     }
     channel.send(&answer(ResponseKind::HandedOver(Empty {})), &[]).await?;
-    let frame = channel.receive().await?;
-    let frame = frame.ok_or(io::ErrorKind::UnexpectedEof)?;
+    let frame = channel.receive().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     match frame.decode::<Request>()?.kind {
         Some(RequestKind::TakenOver(_)) => Ok(()),
         _ => Err(io::ErrorKind::InvalidData.into()),

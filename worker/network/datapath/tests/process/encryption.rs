@@ -36,8 +36,7 @@ impl Cable {
 
     /// Interface index and counters of the device, which differ after it was recreated.
     fn device(&self) -> String {
-        let link = self.here.ip(&format!("-o link show dev {DEVICE}"));
-        let link = link.unwrap_or_default();
+        let link = self.here.ip(&format!("-o link show dev {DEVICE}")).unwrap_or_default();
         link.split('<').next().unwrap_or_default().to_owned()
     }
 }
@@ -136,7 +135,8 @@ async fn replace(cable: &Cable) {
     assert!(cable.has_device());
     daemon.stop().await;
 
-    let (before, device) = (machine.process().unwrap(), cable.device());
+    let before = machine.process().unwrap();
+    let device = cable.device();
     let program = machine.path("next");
     std::fs::copy(PROGRAM, &program).unwrap();
     let mut file = std::fs::File::options().append(true).open(&program).unwrap();
@@ -168,7 +168,8 @@ fn failed_encrypted_network_does_not_affect_others() {
         let daemon = machine.daemon();
         let mut two = desired(1, &keys);
         let mut odd = two.networks[0].clone();
-        (odd.vni, odd.device) = (4098, "name-with-more-than-15-bytes".to_owned());
+        odd.vni = 4098;
+        odd.device = "name-with-more-than-15-bytes".to_owned();
         two.networks.push(odd);
         let set = |desired| daemon.handle.set_tunnel(Arc::new(desired));
         let error = set(two).await.unwrap_err();

@@ -69,7 +69,8 @@ async fn names_are_visible_only_on_their_network() {
     }
     let machine = Machine::new();
     let daemon = machine.daemon();
-    let (a, b) = (new_namespace(), new_namespace());
+    let a = new_namespace();
+    let b = new_namespace();
     daemon.publish(1, "front", "web", 1).await;
     daemon.publish(2, "back", "db", 1).await;
     daemon.add("a", &[1], &a).await;
@@ -157,8 +158,8 @@ async fn failure_for_one_name_does_not_change_the_order_of_servers() {
     let machine = Machine::new();
     let daemon = machine.daemon();
     let namespace = new_namespace();
-    let (internal, public) =
-        (outside([10, 0, 0, 7], "broken.example."), outside([192, 0, 2, 7], ""));
+    let internal = outside([10, 0, 0, 7], "broken.example.");
+    let public = outside([192, 0, 2, 7], "");
     let mut seen = view(&[1]);
     let ports = [internal.1, public.1];
     seen.forwarding.servers = ports.map(|port| ([127, 0, 0, 1], port).into()).to_vec();
@@ -181,8 +182,7 @@ async fn port_conflict_is_reported() {
     let machine = Machine::new();
     let daemon = machine.daemon();
     let namespace = new_namespace();
-    let taken = datapath::namespace::within(&namespace, || UdpSocket::bind("0.0.0.0:53"));
-    let taken = taken.unwrap();
+    let taken = datapath::namespace::within(&namespace, || UdpSocket::bind("0.0.0.0:53")).unwrap();
     let set = |port| {
         let mut view = view(&[1]);
         view.dns_port = port;

@@ -141,7 +141,8 @@ async fn upgrade_loses_no_query() {
     daemon.stop().await;
     let stop = Arc::new(AtomicBool::new(false));
     let client = {
-        let (namespace, stop) = (Arc::clone(&namespace), Arc::clone(&stop));
+        let namespace = Arc::clone(&namespace);
+        let stop = Arc::clone(&stop);
         // A query without a response panics; queries are not repeated.
         std::thread::spawn(move || {
             let mut count = 0_u32;

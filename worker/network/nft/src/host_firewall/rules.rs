@@ -123,8 +123,8 @@ fn from_containers_rules(layout: Layout, policy: &HostPolicy) -> Vec<Expressions
 
 /// Accepts packets that containers may send out of their networks.
 fn outward(policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
-    let gateways = policy.gateway_bridges.iter();
-    let gateways = gateways.map(|bridge| coming_from(bridge).verdict(Verdict::Accept));
+    let gateways =
+        policy.gateway_bridges.iter().map(|bridge| coming_from(bridge).verdict(Verdict::Accept));
     let responses = policy.answering_bridges.iter().map(|bridge| {
         coming_from(bridge)
             .connection(Register(0), Connection::State)

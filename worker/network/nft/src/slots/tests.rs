@@ -76,7 +76,8 @@ fn sticky_tables_are_balanced() {
         let service = Service::new((1..=count).map(backend)).sticky();
         let slots = slots(&service, 0);
         let counts = counts(&slots);
-        let (least, most) = (counts.values().min(), counts.values().max());
+        let least = counts.values().min();
+        let most = counts.values().max();
         assert_eq!(counts.len(), usize::from(count));
         assert!(most.copied() <= least.map(|least| least + 1), "{count}: {counts:?}");
     }
@@ -89,7 +90,8 @@ proptest! {
         let before = Service::new((1..=count).map(backend)).sticky();
         let mut after = before.clone();
         after.backends.retain(|b| *b != backend(gone));
-        let (before, after) = (slots(&before, 0), slots(&after, 0));
+        let before = slots(&before, 0);
+let after = slots(&after, 0);
         // A table of another size moves nearly all clients, which only happens at a few backend
         // counts.
         prop_assume!(before.len() == after.len());

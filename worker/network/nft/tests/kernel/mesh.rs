@@ -100,7 +100,8 @@ impl Mesh {
 
 /// Creates a node's ingress bridge and its VXLAN device to the other node.
 fn ingress_network(node: &Namespace, index: usize) -> Result<()> {
-    let (own, other) = (index + 1, 2 - index);
+    let own = index + 1;
+    let other = 2 - index;
     let local = node_address(own);
     node.set("net/ipv4/ip_forward", "1")?;
     node.set("net/ipv6/conf/all/forwarding", "1")?;

@@ -42,7 +42,8 @@ fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> R
 
 /// Two namespaces with a second link, which represents a tunnel.
 fn connected(network: &Network) -> Result<(Namespace, Namespace)> {
-    let (here, there) = (Namespace::on(network, 1)?, Namespace::on(network, 2)?);
+    let here = Namespace::on(network, 1)?;
+    let there = Namespace::on(network, 2)?;
     let path = there.path();
     here.ip(&format!("link add wg0 type veth peer name wg0 netns {path}"))?;
     for (end, number) in [(&here, 1), (&there, 2)] {
@@ -109,7 +110,8 @@ fn tunnel_carries_only_frames_of_known_endpoints() -> Result<()> {
     let network = Network::new()?;
     let (here, there) = connected(&network)?;
     let bind = |port: u16| there.inside(|| Ok(UdpSocket::bind(("0.0.0.0", port))?));
-    let (vxlan, other) = (bind(4789)?, bind(4790)?);
+    let vxlan = bind(4789)?;
+    let other = bind(4790)?;
     for receiver in [&vxlan, &other] {
         receiver.set_read_timeout(Some(Duration::from_millis(200)))?;
     }

@@ -93,8 +93,8 @@ impl Process {
     }
 
     pub(crate) async fn listen(&mut self, ports: &Ports, table: &Table) -> io::Result<()> {
-        let wanted = ports.sockets.keys().map(|&port| (port, port == table.https_port));
-        let wanted: Vec<_> = wanted.collect();
+        let wanted: Vec<_> =
+            ports.sockets.keys().map(|&port| (port, port == table.https_port)).collect();
         if self.listeners.as_ref() != Some(&wanted) {
             let is_tls = wanted.iter().map(|&(_, is_tls)| is_tls).collect();
             let request = Request { listeners: Some(Listeners { is_tls }), ..Request::default() };

@@ -53,8 +53,10 @@ async fn handshake_without_a_name_serves_the_hosts_with_tls() {
     trust(&mut node).await;
     for (host, expected) in [("s.test", "x-real-ip: 192.0.2.7"), ("a.test", " 421 ")] {
         let first = PREAMBLE.replace('\n', "\r\n");
-        let stream = node.handshake(&TLS13, |config| config.enable_sni = false, first.as_bytes());
-        let mut stream = stream.await.unwrap();
+        let mut stream = node
+            .handshake(&TLS13, |config| config.enable_sni = false, first.as_bytes())
+            .await
+            .unwrap();
         let request = format!("GET / HTTP/1.0\r\nhost: {host}\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         has(&read(&mut stream, None).await, expected);

@@ -72,7 +72,8 @@ impl Node {
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;
         setrlimit(Resource::Nofile, limit).unwrap();
-        let (namespace, dir) = (Namespace::new().unwrap(), tempfile::tempdir().unwrap());
+        let namespace = Namespace::new().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         namespace.enter().unwrap();
         let tasks = Arc::<Tasks>::default();
         let listener = TcpListener::bind("0.0.0.0:8080").await.unwrap();

@@ -88,9 +88,11 @@ async fn upgrade_under_load_fails_no_request() {
     let mut node = node!();
     let next = node.dir.path().join("next");
     std::fs::write(&next, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
-    let (old, is_done) = (node.pids()[0], Cell::new(false));
-    let (mut socket, mut idle, mut http2) =
-        (websocket().await, send(REQUEST).await, node.http2().await);
+    let old = node.pids()[0];
+    let is_done = Cell::new(false);
+    let mut socket = websocket().await;
+    let mut idle = send(REQUEST).await;
+    let mut http2 = node.http2().await;
     read(&mut idle, Some("bytes")).await;
     http2
         .send_request(http::Request::get("https://s.test/").body(full("")).unwrap())

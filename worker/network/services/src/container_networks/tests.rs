@@ -27,7 +27,8 @@ fn show(spec: &LocalSpec) -> String {
     let shared = networks.shared_with().map(|key| format!("shares={key}"));
     let ports = networks.ports.iter().map(|port| {
         let address = port.host_ip.map_or_else(String::new, |ip| format!("{ip}:"));
-        let (published, target) = (port.published_port, port.target_port);
+        let published = port.published_port;
+        let target = port.target_port;
         assert_eq!(port.mode, PublishMode::Host);
         format!("{address}{published}:{target}/{}", port.protocol)
     });
@@ -53,7 +54,7 @@ fn network_modes_follow_docker() {
     ] {
         let spec = LocalSpec {
             network_mode: NetworkMode::new(mode),
-            networks: networks.iter().map(|it| endpoint(it)).collect(),
+            networks: networks.iter().map(|name| endpoint(name)).collect(),
             ..LocalSpec::default()
         };
         let shown = show(&spec);
@@ -100,27 +101,28 @@ fn addresses_and_names_are_checked() {
         change(&mut endpoint);
         super::endpoint(&endpoint)
     };
-    let full = with(|it| {
-        it.ips = vec!["10.1.0.5".parse().unwrap(), "fd00::5".parse().unwrap()];
-        it.mac_address = "02-42-AC-11-00-02".to_owned();
-        it.aliases = vec!["db".to_owned()];
+    let full = with(|endpoint| {
+        endpoint.ips = vec!["10.1.0.5".parse().unwrap(), "fd00::5".parse().unwrap()];
+        endpoint.mac_address = "02-42-AC-11-00-02".to_owned();
+        endpoint.aliases = vec!["db".to_owned()];
     });
     assert_eq!(full.unwrap().mac, Some([2, 0x42, 0xac, 0x11, 0, 2]));
     for (change, expected) in [
         (
-            (|it| it.ips = ["10.1.0.5", "10.1.0.6"].map(|ip| ip.parse().unwrap()).to_vec())
-                as fn(&mut NetworkEndpoint),
+            (|endpoint| {
+                endpoint.ips = ["10.1.0.5", "10.1.0.6"].map(|ip| ip.parse().unwrap()).to_vec()
+            }) as fn(&mut NetworkEndpoint),
             "10.1.0.6 on network front: use at most one address",
         ),
-        (|it| it.mac_address = "1:2:3:4:5:6".to_owned(), "is not a valid MAC"),
-        (|it| it.mac_address = "01:00:00:00:00:01".to_owned(), "is not a valid MAC"),
-        (|it| it.mac_address = "02:42:ac:11:00".to_owned(), "is not a valid MAC"),
-        (|it| it.aliases = vec!["a b".to_owned()], "\"a b\" is not a valid name"),
-        (|it| it.aliases = vec!["a".to_owned(); 65], "more than 64 aliases"),
+        (|endpoint| endpoint.mac_address = "1:2:3:4:5:6".to_owned(), "is not a valid MAC"),
+        (|endpoint| endpoint.mac_address = "01:00:00:00:00:01".to_owned(), "is not a valid MAC"),
+        (|endpoint| endpoint.mac_address = "02:42:ac:11:00".to_owned(), "is not a valid MAC"),
+        (|endpoint| endpoint.aliases = vec!["a b".to_owned()], "\"a b\" is not a valid name"),
+        (|endpoint| endpoint.aliases = vec!["a".to_owned(); 65], "more than 64 aliases"),
         (
-            |it| {
-                it.network = "bridge".to_owned();
-                it.ips = vec!["172.17.0.9".parse().unwrap()];
+            |endpoint| {
+                endpoint.network = "bridge".to_owned();
+                endpoint.ips = vec!["172.17.0.9".parse().unwrap()];
             },
             "the default bridge supports neither aliases nor",
         ),

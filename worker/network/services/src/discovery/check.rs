@@ -81,7 +81,8 @@ fn compare(
         let mut rest = known.get(id).cloned().unwrap_or_default();
         for set in &records.sets {
             if rest.remove(&set.owner) != Some(set.fingerprint()) {
-                let (owner, name) = (&set.owner, &records.name);
+                let owner = &set.owner;
+                let name = &records.name;
                 note(Some(*id), format!("send DNS records of {owner} on {name}"));
             }
         }
@@ -116,8 +117,7 @@ mod tests {
 
     fn status_of(networks: &[NetworkRecords], sandboxes: &[TaskId]) -> Status {
         let status = |records: &NetworkRecords| {
-            let sets = records.sets.iter();
-            let sets = sets.map(|set| (set.owner.clone(), set.fingerprint()));
+            let sets = records.sets.iter().map(|set| (set.owner.clone(), set.fingerprint()));
             (records.network, sets.collect())
         };
         Status {
@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn every_difference_is_named() {
-        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let one = TaskId::from_number(1);
+        let two = TaskId::from_number(2);
         let front = records(&[("a", "web"), ("b", "db")]);
         let sent = BTreeMap::from([(front.network, front.clone())]);
         let find = |status: &Status| -> Vec<String> {

@@ -36,8 +36,9 @@ fn till(network: NetworkId, service: ServiceId) -> TaskEndpoint {
 
 #[test]
 fn records_are_derived_per_network() {
-    let (web, other, ingress) =
-        (network(1, "web", false), network(2, "other", false), network(3, "ingress", true));
+    let web = network(1, "web", false);
+    let other = network(2, "other", false);
+    let ingress = network(3, "ingress", true);
     let service = ServiceEndpoint {
         service: ServiceId::from_number(7),
         name: "shop".to_owned(),
@@ -72,7 +73,8 @@ fn records_are_derived_per_network() {
 
 #[test]
 fn name_is_hidden_on_networks_without_its_service() {
-    let (web, side) = (network(1, "web", false), network(2, "side", false));
+    let web = network(1, "web", false);
+    let side = network(2, "side", false);
     let service = ServiceEndpoint {
         service: ServiceId::from_number(7),
         name: "shop".to_owned(),

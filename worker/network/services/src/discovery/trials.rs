@@ -13,13 +13,16 @@ pub(super) fn switched(network: NetworkId, endpoints: &EndpointTable) -> BTreeSe
         endpoints.tasks.values().any(|task| {
             (task.service, task.is_candidate) == (service, is_candidate)
                 && task.serving
-                && task.attachments.iter().any(|it| it.network == network)
+                && task.attachments.iter().any(|attachment| attachment.network == network)
         })
     };
-    let tried =
-        endpoints.services.values().filter(|it| it.candidate_share > 0 && serves(it.service, true));
-    let switched = tried.filter(|it| it.candidate_share == 100 || !serves(it.service, false));
-    switched.map(|it| it.service).collect()
+    let tried = endpoints
+        .services
+        .values()
+        .filter(|service| service.candidate_share > 0 && serves(service.service, true));
+    let switched =
+        tried.filter(|service| service.candidate_share == 100 || !serves(service.service, false));
+    switched.map(|service| service.service).collect()
 }
 
 /// Lists a task under `next.NAME`, for each name in the set of its service.

@@ -84,8 +84,7 @@ fn containers_are_known_on_own_networks_only() {
     ];
     let running = all.iter().filter(|(networks, _)| networks.name() != "stopped");
     let sandboxes = running.map(|(_, sandbox)| (sandbox.task, sandbox.clone()));
-    let containers = all.iter();
-    let containers = containers.map(|(networks, one)| (one.task, Arc::new(networks.clone())));
+    let containers = all.iter().map(|(networks, one)| (one.task, Arc::new(networks.clone())));
     let records = records(&front(), &sandboxes.collect(), &containers.collect());
     let shown: Vec<String> = records
         .values()

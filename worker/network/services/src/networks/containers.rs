@@ -59,9 +59,10 @@ impl Networks {
         let mut spec = listed(spec)?;
         let added = check(LocalSpec { networks: vec![endpoint.clone()], ..LocalSpec::default() })?;
         self.check_addresses(&added)?;
-        let id = match self.is_of_swarm(&endpoint.network) {
-            true => self.swarm_network(&endpoint.network),
-            false => Some(self.find_network(&endpoint.network)?),
+        let id = if self.is_of_swarm(&endpoint.network) {
+            self.swarm_network(&endpoint.network)
+        } else {
+            Some(self.find_network(&endpoint.network)?)
         };
         let is_same = |one: &NetworkEndpoint| {
             one.network == endpoint.network || id.is_some_and(|id| self.is(one, id))
@@ -161,7 +162,7 @@ impl Networks {
     pub(super) fn with_names(&self, mut error: network::Error) -> network::Error {
         let name = |id: &str| {
             let container = id.parse().ok().and_then(|id| self.container(id));
-            container.map_or_else(|| id.to_owned(), |it| it.name().to_owned())
+            container.map_or_else(|| id.to_owned(), |container| container.name().to_owned())
         };
         match &mut error {
             network::Error::PortTaken { holder, .. } => *holder = name(holder),
@@ -222,10 +223,8 @@ impl Networks {
             ..NetworkRequest::default()
         };
         for endpoint in &container.endpoints {
-            let attachment = match self.is_of_swarm(&endpoint.network) {
-                true => of_swarm.next(),
-                false => None,
-            };
+            let attachment =
+                if self.is_of_swarm(&endpoint.network) { of_swarm.next() } else { None };
             let is_allocated = attachment.is_some();
             let attachment = match attachment {
                 Some(attachment) => attachment,
@@ -291,10 +290,11 @@ impl Networks {
     /// was published there later.
     pub fn port_conflicts(&self) -> Vec<PortConflict> {
         let running = self.network.watch_sandboxes().borrow().clone();
-        let (containers, endpoints) = (self.containers.borrow().clone(), self.endpoints());
+        let containers = self.containers.borrow().clone();
+        let endpoints = self.endpoints();
         let mut conflicts = Vec::new();
         for (id, container) in containers.iter() {
-            let ports = running.get(id).into_iter().flat_map(|it| &it.host_ports);
+            let ports = running.get(id).into_iter().flat_map(|container| &container.host_ports);
             conflicts.extend(ports.filter_map(|port| {
                 Some(PortConflict {
                     port: port.published_port,

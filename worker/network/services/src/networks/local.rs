@@ -93,7 +93,8 @@ impl Networks {
 
     /// The driver of a network that a container uses.
     pub fn driver(&self, id: NetworkId) -> NetworkDriver {
-        let (own, cluster) = (self.network.networks(), self.endpoints());
+        let own = self.network.networks();
+        let cluster = self.endpoints();
         match own.get(&id).or_else(|| cluster.networks.get(&id)) {
             Some(network) => network.spec.driver,
             None if id == DEFAULT_BRIDGE => NetworkDriver::Bridge,
@@ -103,8 +104,8 @@ impl Networks {
     }
 
     fn report(&self, action: &str, network: &Network) {
-        let event = Event::local(Timestamp::now(), EventKind::Network, action, network.id);
-        let event = event.with("name", &network.spec.name);
+        let event = Event::local(Timestamp::now(), EventKind::Network, action, network.id)
+            .with("name", &network.spec.name);
         self.events.report(event.with("type", network.spec.driver));
     }
 
@@ -130,7 +131,8 @@ impl Networks {
 
     /// The subnet that the default bridge gets with its first container, unless another network takes it before.
     fn next_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
-        let (own, cluster) = (self.network.networks(), self.endpoints());
+        let own = self.network.networks();
+        let cluster = self.endpoints();
         let mut taken = self.network.machine_subnets();
         let networks = own.values().chain(cluster.networks.values());
         for network in networks.filter(|network| !network.spec.config_only) {
@@ -270,7 +272,7 @@ pub(super) fn select<'a>(
 /// The driver of the predefined network with this name.
 fn predefined(name: &str) -> Option<NetworkDriver> {
     let drivers = [NetworkDriver::Bridge, NetworkDriver::Host, NetworkDriver::None];
-    drivers.into_iter().find(|it| it.to_string() == name)
+    drivers.into_iter().find(|driver| driver.to_string() == name)
 }
 
 /// A predefined network. The default bridge has the subnet of its containers, or else the `next` one.
@@ -413,7 +415,8 @@ fn pool(pool: &AddressPool) -> Result<()> {
         return invalid(format!("{subnet} is a host address: did you mean {network}?"));
     }
     if !prefixes.contains(&subnet.prefix_len()) {
-        let (min, max) = (prefixes.start(), prefixes.end());
+        let min = prefixes.start();
+        let max = prefixes.end();
         return invalid(format!("invalid subnet {subnet}: use a prefix of /{min} to /{max}"));
     }
     let address = subnet.network();

@@ -48,9 +48,11 @@ impl Networks {
         id: TaskId,
         container: &ContainerNetworks,
     ) -> Result<Vec<NetworkAttachment>, Error> {
-        let endpoints = container.endpoints.iter();
-        let endpoints = endpoints.filter(|endpoint| self.is_of_swarm(&endpoint.network));
-        let endpoints: Vec<&CheckedEndpoint> = endpoints.collect();
+        let endpoints: Vec<&CheckedEndpoint> = container
+            .endpoints
+            .iter()
+            .filter(|endpoint| self.is_of_swarm(&endpoint.network))
+            .collect();
         if let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.mac.is_some()) {
             return Err(Error::Fatal(format!(
                 "a MAC address cannot be selected on network {} of the swarm",
@@ -75,16 +77,18 @@ impl Networks {
         running: Option<&Sandbox>,
     ) -> ConnectedContainer {
         let endpoint = |endpoint: &&CheckedEndpoint| {
-            let interfaces = running.into_iter().flat_map(|it| &it.interfaces);
+            let interfaces = running.into_iter().flat_map(|container| &container.interfaces);
             let known = self.swarm_network(&endpoint.network);
-            let mut interfaces = interfaces.filter(|it| it.network.is_some());
-            let interface = interfaces.find(|it| it.network == known);
+            let mut interfaces = interfaces.filter(|interface| interface.network.is_some());
+            let interface = interfaces.find(|interface| interface.network == known);
             let names = container.names.iter().chain(&endpoint.aliases);
             NetworkEndpoint {
                 network: endpoint.network.clone(),
                 aliases: names.cloned().collect(),
                 ips: match interface {
-                    Some(interface) => interface.addresses.iter().map(|it| it.addr()).collect(),
+                    Some(interface) => {
+                        interface.addresses.iter().map(|address| address.addr()).collect()
+                    }
                     None => endpoint.ips.clone(),
                 },
                 ..NetworkEndpoint::default()
@@ -101,9 +105,11 @@ impl Networks {
     pub(super) fn resume_on_swarm(&self, running: &[(Sandbox, u32)]) {
         let running = running.iter().filter_map(|(sandbox, _)| {
             let container = self.container(sandbox.task)?;
-            let endpoints = container.endpoints.iter();
-            let endpoints = endpoints.filter(|endpoint| self.is_of_swarm(&endpoint.network));
-            let endpoints: Vec<&CheckedEndpoint> = endpoints.collect();
+            let endpoints: Vec<&CheckedEndpoint> = container
+                .endpoints
+                .iter()
+                .filter(|endpoint| self.is_of_swarm(&endpoint.network))
+                .collect();
             let id = sandbox.task;
             (!endpoints.is_empty())
                 .then(|| self.connected_container(id, &container, &endpoints, Some(sandbox)))
@@ -130,8 +136,9 @@ impl Networks {
         let is_current = |one: &NetworkAttachment| {
             let mut interfaces = reserved.interfaces.iter();
             one.addresses.is_empty()
-                || interfaces
-                    .any(|it| it.network == Some(one.network) && it.addresses == one.addresses)
+                || interfaces.any(|interface| {
+                    interface.network == Some(one.network) && interface.addresses == one.addresses
+                })
         };
         if request.attachments.iter().all(is_current) {
             return Ok(reserved);

@@ -106,7 +106,8 @@ impl<'a> TxWorker<'a> {
         let Self { shared, scratch, plain, batch } = self;
         let to = **link.endpoint.load();
         let source_port = flow(frame);
-        let (from, peer) = (tunnel_address(index), tunnel_address(link.peer));
+        let from = tunnel_address(index);
+        let peer = tunnel_address(link.peer);
         let mut tunn = link.lock();
         let done = cut(header, frame, scratch, |packet| {
             plain.clear();
@@ -166,7 +167,8 @@ impl Batch {
             // A longer packet starts a new batch.
             send(&self.bytes[..self.len], self.size);
             self.bytes.copy_within(self.len..self.len + len, 0);
-            (self.len, self.size) = (0, len);
+            self.len = 0;
+            self.size = len;
         }
         self.len += len;
         if len < self.size || self.len >= BATCH_BYTES {

@@ -17,18 +17,16 @@ const MTU: u32 = 1500 - 40 - 8 - 32 - 36 - 14;
 /// The address of a machine on the encrypted network.
 pub(crate) fn inner(index: u32, v6: bool) -> IpAddr {
     let last = u8::try_from(index).unwrap();
-    match v6 {
-        false => Ipv4Addr::new(10, 9, 0, last).into(),
-        true => Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, last.into()).into(),
+    if v6 {
+        Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, last.into()).into()
+    } else {
+        Ipv4Addr::new(10, 9, 0, last).into()
     }
 }
 
 fn outer(index: u32, v6: bool) -> IpAddr {
     let number = u8::try_from(index).unwrap();
-    match v6 {
-        false => Subnet::NODES.address(number).into(),
-        true => Subnet::NODES.address_v6(number).into(),
-    }
+    if v6 { Subnet::NODES.address_v6(number).into() } else { Subnet::NODES.address(number).into() }
 }
 
 pub(crate) struct Machines {
@@ -73,8 +71,7 @@ impl Machines {
         self.update();
         for machine in [&self.a, &self.b] {
             let index = machine.index;
-            let mac = endpoint_mac(inner(index, false));
-            let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
+            let mac = endpoint_mac(inner(index, false)).map(|byte| format!("{byte:02x}")).join(":");
             for words in [
                 format!("link set {DEVICE} address {mac} mtu {MTU}"),
                 format!("addr add {}/24 dev {DEVICE}", inner(index, false)),

@@ -17,7 +17,8 @@ fn attributes_and_links_are_preserved() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (image, volume) = (dir.path().join("image"), dir.path().join("volume"));
+    let image = dir.path().join("image");
+    let volume = dir.path().join("volume");
     std::fs::create_dir_all(image.join("sub/deep")).unwrap();
     std::fs::create_dir(&volume).unwrap();
     std::fs::write(image.join("sub/file"), "text").unwrap();
@@ -73,12 +74,14 @@ fn write(dir: &Path, files: &[String]) {
 
 /// The entries of a directory as `NAME=TEXT`, in order.
 fn read(dir: &Path) -> Vec<String> {
-    let files = std::fs::read_dir(dir).unwrap().map(|entry| {
-        let entry = entry.unwrap();
-        let text = std::fs::read_to_string(entry.path()).unwrap_or_default();
-        format!("{}={text}", entry.file_name().display())
-    });
-    let mut files: Vec<String> = files.collect();
+    let mut files: Vec<String> = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| {
+            let entry = entry.unwrap();
+            let text = std::fs::read_to_string(entry.path()).unwrap_or_default();
+            format!("{}={text}", entry.file_name().display())
+        })
+        .collect();
     files.sort_unstable();
     files
 }
@@ -94,7 +97,8 @@ fn interrupted_copies_are_completed_by_the_next_container() {
         (format!("a=program {COMPLETE}/a=first {COMPLETE}/b=first"), "a=program b=first"),
     ] {
         let dir = tempfile::tempdir().unwrap();
-        let (image, volume) = (dir.path().join("image"), dir.path().join("volume"));
+        let image = dir.path().join("image");
+        let volume = dir.path().join("volume");
         let files = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         write(&image, &files("a=image b=image"));
         write(&volume, &files(&left));

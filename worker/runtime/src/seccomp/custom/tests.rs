@@ -21,7 +21,9 @@ fn seek(profile: &SeccompProfile, offset: i64) -> i32 {
 #[test]
 fn kernel_compares_arguments() {
     const BIG: i64 = 5 << 32 | 7;
-    let (next, above, below) = (BIG + 1, 6 << 32, 4 << 32 | 9);
+    let next = BIG + 1;
+    let above = 6 << 32;
+    let below = 4 << 32 | 9;
     for (op, value_two, matching, others) in [
         ("EQ", 0, &[BIG][..], &[next, above, below, 7][..]),
         ("NE", 0, &[next, above, below, 7], &[BIG]),

@@ -95,7 +95,8 @@ impl Certificates {
 
 fn missing(missing: &Path, what: &str, other: &str, found: &Path) -> Error {
     let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
-    let (missing, file) = (name(missing), name(found));
+    let missing = name(missing);
+    let file = name(found);
     invalid(
         found,
         format!(

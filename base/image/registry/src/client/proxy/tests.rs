@@ -55,8 +55,7 @@ fn exceptions_follow_go() {
         ("fd00::1", "https://[fd00::1]", true),
         ("10.0.0.0/99, ,/", "https://10.1.2.3", false),
     ] {
-        let selected = proxies(exceptions).select(&origin(target));
-        let selected = selected.expect("a valid setting");
+        let selected = proxies(exceptions).select(&origin(target)).expect("a valid setting");
         assert_eq!(selected.is_none(), is_exempt, "{exceptions}: {target}");
     }
 }

@@ -24,13 +24,15 @@ impl Server {
     {
         let listener = TcpListener::bind((ip, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
-        let (log, respond) = (Log::default(), Arc::new(respond));
+        let log = Log::default();
+        let respond = Arc::new(respond);
         let mut tasks = JoinSet::new();
         let of_server = log.clone();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (log, respond) = (of_server.clone(), respond.clone());
+                let log = of_server.clone();
+                let respond = respond.clone();
                 connections.spawn(async move {
                     let respond = |request: &str| respond(address, request);
                     let _ = serve(stream, &log, respond).await;
@@ -65,8 +67,10 @@ async fn serve(
             // A TLS handshake: this server only knows plain HTTP.
             return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         }
-        let content_len = head.split("content-length: ").nth(1);
-        let content_len = content_len.and_then(|rest| rest.split("\r\n").next()?.parse().ok());
+        let content_len = head
+            .split("content-length: ")
+            .nth(1)
+            .and_then(|rest| rest.split("\r\n").next()?.parse().ok());
         let len = head_len.map(|len| len + 4 + content_len.unwrap_or(0));
         if let Some(len) = len.filter(|len| received.len() >= *len) {
             let request: Vec<u8> = received.drain(..len).collect();

@@ -30,7 +30,8 @@ fn reason(error: &FilesError) -> &KeyFileError {
 
 #[test]
 fn locked_files_require_the_unlock_key() {
-    let (identity, key) = (manager(), UnlockKey::generate().unwrap());
+    let identity = manager();
+    let key = UnlockKey::generate().unwrap();
     let (dir, files) = locked(&identity, &key);
     assert!(files.is_locked().unwrap());
     assert_eq!(files.subject().unwrap(), Some(identity.subject()));
@@ -50,7 +51,8 @@ fn locked_files_require_the_unlock_key() {
 
 #[test]
 fn writes_preserve_the_lock() {
-    let (identity, key) = (manager(), UnlockKey::generate().unwrap());
+    let identity = manager();
+    let key = UnlockKey::generate().unwrap();
     let (dir, files) = locked(&identity, &key);
     files.unlock(&key).unwrap();
     let next = manager();
@@ -82,7 +84,8 @@ fn writes_preserve_the_lock() {
 
 #[test]
 fn demotion_removes_the_lock() {
-    let (identity, key) = (manager(), UnlockKey::generate().unwrap());
+    let identity = manager();
+    let key = UnlockKey::generate().unwrap();
     let (dir, files) = locked(&identity, &key);
     files.unlock(&key).unwrap();
     let worker = Issuer::new().issue(PrivateKey::generate().unwrap(), NodeRole::Worker);
@@ -95,7 +98,8 @@ fn demotion_removes_the_lock() {
 
 #[test]
 fn only_a_new_private_key_clears_the_renewal_flag() {
-    let (identity, key) = (manager(), UnlockKey::generate().unwrap());
+    let identity = manager();
+    let key = UnlockKey::generate().unwrap();
     let (_dir, files) = locked(&identity, &key);
     files.unlock(&key).unwrap();
     files
@@ -139,8 +143,8 @@ fn crash_during_relock_leaves_old_or_new_lock() {
         for done in 0..=steps {
             let (dir, files, steps) = start();
             crash_in_step(&files, &steps, done);
-            let (previous, next) =
-                (opens(dir.path(), keys[before].as_ref()), opens(dir.path(), keys[after].as_ref()));
+            let previous = opens(dir.path(), keys[before].as_ref());
+            let next = opens(dir.path(), keys[after].as_ref());
             assert!(previous != next, "{before} to {after}, crash in step {done}");
             was_former |= previous;
             assert!(done < steps.len() || next);
@@ -152,7 +156,9 @@ fn crash_during_relock_leaves_old_or_new_lock() {
 /// The interrupted renewal of a locked manager is completed or undone after unlocking, not before.
 #[test]
 fn recovery_of_locked_manager_waits_for_unlock_key() {
-    let (old, new, key) = (manager(), manager(), UnlockKey::generate().unwrap());
+    let old = manager();
+    let new = manager();
+    let key = UnlockKey::generate().unwrap();
     let start = || {
         let (dir, files) = locked(&old, &key);
         files.unlock(&key).unwrap();

@@ -70,7 +70,7 @@ fn registry(peer: &PeerCertificate) -> CertificateStatus {
         PeerCertificate::Node(node) if node.node_id == NodeId::from_number(77) => {
             CertificateStatus::Demoted
         }
-        PeerCertificate::Client(it) if it.client_id == ClientId::from_number(66) => {
+        PeerCertificate::Client(client) if client.client_id == ClientId::from_number(66) => {
             CertificateStatus::Removed
         }
         PeerCertificate::Node(_) | PeerCertificate::Client(_) => CertificateStatus::Good,

@@ -30,7 +30,8 @@ fn is_closed(guard: &ConnectionGuard) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn exceeding_the_limit_closes_the_peers_oldest_connection() {
-    let (connections, now) = (all_good(), Instant::now());
+    let connections = all_good();
+    let now = Instant::now();
     let other = connections.enter(node(NodeRole::Worker, 2), HERE, now);
     let first = connections.enter(node(NodeRole::Worker, 1), HERE, now);
     let rest: Vec<_> = (1..PER_PEER_MAX)
@@ -46,23 +47,25 @@ async fn exceeding_the_limit_closes_the_peers_oldest_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn anonymous_limit_does_not_affect_nodes() {
-    let (connections, now) = (all_good(), Instant::now());
+    let connections = all_good();
+    let now = Instant::now();
     let worker = connections.enter(node(NodeRole::Worker, 1), HERE, now);
     let manager = connections.enter(node(NodeRole::Manager, 2), HERE, now);
     let anonymous: Vec<_> = (0..2000u32)
         .map(|number| connections.enter(None, IpAddr::from(number.to_be_bytes()), now))
         .collect();
     assert!(!is_closed(&worker) && !is_closed(&manager));
-    let open = anonymous.iter().filter(|it| !is_closed(it)).count();
+    let open = anonymous.iter().filter(|connection| !is_closed(connection)).count();
     assert_eq!(open, ANONYMOUS_MAX);
     let same: Vec<_> = (0..200).map(|_| connections.enter(None, HERE, now)).collect();
-    let open = same.iter().filter(|it| !is_closed(it)).count();
+    let open = same.iter().filter(|connection| !is_closed(connection)).count();
     assert_eq!(open, ANONYMOUS_PER_ADDRESS_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn idle_and_anonymous_connections_expire() {
-    let (connections, now) = (all_good(), Instant::now());
+    let connections = all_good();
+    let now = Instant::now();
     let clock = Timestamp::default();
     let idle = connections.enter(node(NodeRole::Worker, 1), HERE, now);
     let asking = connections.enter(node(NodeRole::Worker, 1), HERE, now);

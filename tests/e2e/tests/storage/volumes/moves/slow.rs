@@ -83,7 +83,8 @@ fn assert_stayed(source: &Node, target: &Node) {
 /// Fills the disk of a node except for some bytes, and returns the file that does this.
 fn fill(node: &Node, free_bytes: u64) -> PathBuf {
     let path = node.state_dir().join("filler");
-    let (mut filler, block) = (std::fs::File::create(&path).unwrap(), vec![1_u8; 1 << 20]);
+    let mut filler = std::fs::File::create(&path).unwrap();
+    let block = vec![1_u8; 1 << 20];
     while filler.write_all(&block).is_ok() {}
     let size = filler.metadata().unwrap().len();
     filler.set_len(size - free_bytes).unwrap();
@@ -116,7 +117,8 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
     for phase in ["copying", "stopping", "switching"] {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
-            let ((source, target), leader) = (writer.nodes(), leader(&lab));
+            let (source, target) = writer.nodes();
+            let leader = leader(&lab);
             let stopping = hold(source);
             let line = format!("volume move rows --to {}", target.name());
             let mut client = spawn(lab.node(0), &line);
@@ -244,7 +246,8 @@ fn node_that_returns_after_an_import_gives_up_its_copy() {
         return;
     };
     let writer = Writer::create(&lab);
-    let ((source, target), manager) = (writer.nodes(), lab.node(0));
+    let (source, target) = writer.nodes();
+    let manager = lab.node(0);
     let path = |volume: &str| lab.dir().join(volume).display().to_string();
     for volume in VOLUMES {
         source.run(&format!("volume export {volume} --output {}", path(volume)));
@@ -324,7 +327,8 @@ fn killed_import_leaves_the_old_files_or_the_new_ones() {
     let Some(lab) = swarm(HostOptions::default(), 1, 0) else {
         return;
     };
-    let (node, path) = (lab.node(0), lab.dir().join("new.tar"));
+    let node = lab.node(0);
+    let path = lab.dir().join("new.tar");
     let ballast = vec![1_u8; 32 << 20];
     node.run("volume create new");
     std::fs::write(file(node, "new", "ballast"), &ballast).unwrap();

@@ -121,8 +121,9 @@ impl Cluster {
             match effect {
                 Effect::Send(to, content) => {
                     self.packets += 1;
-                    let to = (0..self.nodes.len()).find(|peer| address(*peer) == to);
-                    let to = to.expect("packets go to nodes");
+                    let to = (0..self.nodes.len())
+                        .find(|peer| address(*peer) == to)
+                        .expect("packets go to nodes");
                     let delay_us = self.random.random_range(100..self.delay_max_us);
                     if (self.reaches)(node, to) && !self.random.random_bool(self.loss) {
                         self.push(self.now_us + delay_us, EventKind::Arrival { to, content });
@@ -166,7 +167,8 @@ impl Cluster {
                         let can_wait = swim.can_wait(&alarm);
                         self.wake_ups += u64::from(!can_wait);
                         swim.on_timer(alarm);
-                        let sends = swim.effects.iter().any(|it| matches!(it, Effect::Send(..)));
+                        let sends =
+                            swim.effects.iter().any(|effect| matches!(effect, Effect::Send(..)));
                         assert!(!(can_wait && sends), "a packet would be late");
                     }
                     of
@@ -280,7 +282,8 @@ fn idle_cluster_sends_few_packets() {
     let mut cluster = Cluster::new(5, 3);
     cluster.settle(3 * SECOND_US);
     cluster.run(10 * SECOND_US, |_| false);
-    let (before, wake_ups) = (cluster.packets, cluster.wake_ups);
+    let before = cluster.packets;
+    let wake_ups = cluster.wake_ups;
     cluster.run(10 * SECOND_US, |_| false);
     let each_second = (cluster.packets - before) / 10 / 5;
     // One probe and one response per period, and no news.

@@ -91,17 +91,18 @@ fn unusable_networks_are_rejected() {
 
 #[test]
 fn networks_are_found_by_name_and_id() {
-    let networks = [(36, "front"), (37, "00000"), (1, "back")].map(|(number, name)| {
-        let id = NetworkId::from_number(number);
-        let network = Network {
-            id,
-            meta: Meta::default(),
-            spec: spec(|spec| spec.name = name.to_owned()),
-            subnets: vec![],
-        };
-        (id, Arc::new(network))
-    });
-    let networks = networks.into();
+    let networks = [(36, "front"), (37, "00000"), (1, "back")]
+        .map(|(number, name)| {
+            let id = NetworkId::from_number(number);
+            let network = Network {
+                id,
+                meta: Meta::default(),
+                spec: spec(|spec| spec.name = name.to_owned()),
+                subnets: vec![],
+            };
+            (id, Arc::new(network))
+        })
+        .into();
     for (key, expected) in [
         ("front", "front"),
         ("0000000000000000000000010", "front"),
@@ -112,8 +113,8 @@ fn networks_are_found_by_name_and_id() {
         ("fron", "network fron not found"),
         ("", "network  not found"),
     ] {
-        let found = find(&networks, key);
-        let found = found.map_or_else(|error| error.to_string(), |it| it.spec.name.clone());
+        let found = find(&networks, key)
+            .map_or_else(|error| error.to_string(), |network| network.spec.name.clone());
         assert!(found.starts_with(expected), "{key}: {found}");
     }
 }
@@ -130,7 +131,8 @@ fn bridge_cannot_have_the_name_of_other_links_of_the_daemon() {
 #[test]
 fn network_copies_its_configuration() {
     let mut source = with_option(NetworkDriver::Bridge, "parent", "eth0");
-    (source.name, source.config_only) = ("wire".to_owned(), true);
+    source.name = "wire".to_owned();
+    source.config_only = true;
     let source = configured(source, &NodeOnlyNetworks::new()).unwrap();
     check(&source).unwrap();
     let id = NetworkId::from_number(1);

@@ -94,7 +94,8 @@ fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
     }
     deploy(&lab);
     let old = lab.node(node_of(&lab, "shop_db"));
-    let (is_stopped, committed) = (AtomicBool::new(false), AtomicU64::new(0));
+    let is_stopped = AtomicBool::new(false);
+    let committed = AtomicU64::new(0);
     let wait_for_commits = || {
         let before = committed.load(Ordering::Relaxed);
         let has_more = || committed.load(Ordering::Relaxed) > before;

@@ -38,7 +38,7 @@ impl LeaderClient {
     /// Sends a request to the leader, unless it is this manager.
     async fn forward<T, F>(&self, send: impl FnOnce(Channel) -> F + Send) -> Result<T, Status>
     where
-        F: Future<Output = Result<Response<T>, Status>> + Send,
+        F: Future<Output = Result<T, Status>> + Send,
     {
         let leader = {
             let status = self.raft.status();
@@ -52,7 +52,7 @@ impl LeaderClient {
             .dial(&leader.ok_or_else(missing)?)
             .await
             .map_err(|error| Status::unavailable(chain(&*error)))?;
-        send(channel).await.map(Response::into_inner)
+        send(channel).await
     }
 
     async fn permit(&self, node: NodeId, request: &ContainerRequest) -> Result<String, Status> {

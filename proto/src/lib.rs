@@ -5,12 +5,12 @@
 
 pub mod convert;
 mod fingerprint;
+pub mod rpc;
+
+use prost::bytes::Bytes;
 
 pub use convert::ConvertError;
 pub use fingerprint::fingerprint;
-
-/// Paths of all RPCs, so that a test can check that each has an authorization rule.
-pub const RPCS: &[&str] = include!("generated/rpcs.rs");
 
 /// Metadata key with the leader's address, in the response of other managers.
 pub const LEADER_KEY: &str = "swarm-leader";
@@ -59,10 +59,31 @@ pub fn log_line_cost(text: &[u8], details: &types::Labels) -> usize {
     BASE + text.len() + details.sum::<usize>()
 }
 
-/// Decodes a request and discards it, for fuzzing. `None` if there is no such RPC.
-pub fn decode_request(path: &str, bytes: &[u8]) -> Option<Result<(), prost::DecodeError>> {
-    use prost::Message as _;
-    include!("generated/decode_request.rs")
+/// Whether bytes are a valid message of a certain type.
+type Validator = fn(Bytes) -> bool;
+
+/// The path of each RPC, with the validator of its request.
+const REQUESTS: &[(&str, Validator)] = include!("generated/decoders.rs");
+
+fn is_valid<M: prost::Message + Default>(bytes: Bytes) -> bool {
+    rpc::decode::<M>(bytes).is_ok()
+}
+
+/// The paths of all RPCs, so that tests can check that each has an authorization rule.
+pub fn rpc_paths() -> impl ExactSizeIterator<Item = &'static str> + Clone {
+    REQUESTS.iter().map(|(path, _)| *path)
+}
+
+/// Whether `bytes` are a valid request, for fuzzing. `None` if there is no such RPC.
+#[must_use]
+pub fn is_valid_request(path: &str, bytes: &[u8]) -> Option<bool> {
+    let (_, is_valid) = REQUESTS.iter().find(|(known, _)| *known == path)?;
+    Some(is_valid(Bytes::copy_from_slice(bytes)))
+}
+
+/// A constant for each RPC, in a module for each service.
+pub mod rpcs {
+    include!("generated/rpcs.rs");
 }
 
 mod packages {

@@ -97,7 +97,6 @@ async fn join_once(
         .get_root_certificate(GetRootCertificateRequest {})
         .await
         .map_err(refused)?
-        .into_inner()
         .bundle_pem;
     // This comparison is the only proof that the root CA is authentic.
     if !token.matches_bundle(bundle.as_bytes()) {
@@ -111,8 +110,7 @@ async fn join_once(
         token: token.reveal().to_string(),
         availability: objects::Availability::from(availability).into(),
     };
-    let issued =
-        CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused)?.into_inner();
+    let issued = CaClient::new(pinned).issue_node_certificate(request).await.map_err(refused)?;
     Ok(Issued {
         identity: Identity::new(key, &issued.chain_pem, roots)?,
         managers: issued.managers,
@@ -207,11 +205,7 @@ async fn renew_at(tls: &Tls, addr: &str) -> Result<Issued, Error> {
         availability: 0,
     };
     let IssueNodeCertificateResponse { chain_pem, bundle_pem, managers, .. } =
-        CaClient::new(channel)
-            .issue_node_certificate(request)
-            .await
-            .map_err(refused(addr))?
-            .into_inner();
+        CaClient::new(channel).issue_node_certificate(request).await.map_err(refused(addr))?;
     // The connection is authenticated, so the root CAs are authentic.
     let identity = Identity::new(key, &chain_pem, RootBundle::from_pem(bundle_pem)?)?;
     Ok(Issued { identity, managers })
@@ -225,8 +219,7 @@ async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
     let shown = CaClient::new(stranger)
         .get_root_certificate(GetRootCertificateRequest {})
         .await
-        .map_err(refused(addr))?
-        .into_inner();
+        .map_err(refused(addr))?;
     // The signatures of trusted root CAs are the only proof that the new one is authentic.
     let roots = RootBundle::from_pem(shown.bundle_pem)
         .and_then(|root| identity.roots().follow(&shown.lineage, root, Timestamp::now()))
@@ -236,11 +229,8 @@ async fn reissue_at(identity: &Identity, addr: &str) -> Result<Issued, Error> {
         node_id: identity.node_id().to_string(),
         csr_pem: identity.key().csr_pem()?,
     };
-    let issued = CaClient::new(pinned)
-        .reissue_node_certificate(request)
-        .await
-        .map_err(refused(addr))?
-        .into_inner();
+    let issued =
+        CaClient::new(pinned).reissue_node_certificate(request).await.map_err(refused(addr))?;
     let roots = RootBundle::from_pem(issued.bundle_pem)?;
     let identity = identity.with_certificate(&issued.chain_pem, roots)?;
     let managers = issued.managers;

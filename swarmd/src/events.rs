@@ -6,6 +6,7 @@ use manager::event_log::{Batch, EventStream};
 use proto::convert::encode_event;
 use proto::events as wire;
 use proto::events::events_server::{Events as Rpc, EventsServer};
+use proto::rpc::Responses;
 use tonic::{Request, Response, Status};
 use transport::authorize::{self, Caller};
 use types::filter::Filter;
@@ -54,7 +55,7 @@ impl EventSource {
     }
 
     /// The gRPC service.
-    pub(crate) fn into_service(self) -> EventsServer<Self> {
+    pub(crate) fn into_service(self) -> EventsServer {
         EventsServer::new(self)
     }
 
@@ -62,7 +63,7 @@ impl EventSource {
         &self,
         request: Request<wire::WatchRequest>,
         with_audit: bool,
-    ) -> Result<Response<Responses>, Status> {
+    ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
         use futures::StreamExt as _;
         let caller = authorize::caller(&request)?;
         let query = query(request.into_inner(), with_audit)?;
@@ -71,24 +72,19 @@ impl EventSource {
     }
 }
 
-type Responses = futures::stream::BoxStream<'static, Result<wire::WatchResponse, Status>>;
-
 #[boxed::future]
 impl Rpc for EventSource {
-    type WatchStream = Responses;
-    type WatchAuditStream = Responses;
-
     async fn watch(
         &self,
         request: Request<wire::WatchRequest>,
-    ) -> Result<Response<Responses>, Status> {
+    ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
         self.respond(request, false).await
     }
 
     async fn watch_audit(
         &self,
         request: Request<wire::WatchRequest>,
-    ) -> Result<Response<Responses>, Status> {
+    ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
         self.respond(request, true).await
     }
 }

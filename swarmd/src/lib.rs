@@ -53,6 +53,7 @@ mod options;
 mod peers;
 mod recent_log;
 mod recovery;
+mod rpcs;
 mod running_manager;
 pub mod service_manager;
 pub mod socket_group;

@@ -18,10 +18,11 @@ use proto::daemon::{
     backup_response, get_status_response, restore_request,
 };
 use proto::objects;
+use proto::rpc::{Responses, Streaming, streamed};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use transport::Tls;
 use transport::authorize::Policy;
 use transport::tls::CertificateStatus;
@@ -78,12 +79,9 @@ pub(crate) fn serve(
     let without_identity = Tls::new(None)?;
     // Callers on the socket are local users without certificates.
     let environment = &membership.environment;
-    let policy = Policy::new(
-        authorize::RULES.iter().copied(),
-        without_identity,
-        Arc::new(|_| CertificateStatus::Removed),
-    )
-    .expect("a test holds that no RPC has two rules");
+    let policy =
+        Policy::new(authorize::rules(), without_identity, Arc::new(|_| CertificateStatus::Removed))
+            .expect("a test holds that no RPC has two rules");
     let layer = Gate::new(policy, &environment.events.audit);
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
@@ -257,12 +255,10 @@ impl Rpc for DaemonService {
         Ok(Response::new(recovered.await?))
     }
 
-    type BackupStream = Pin<Box<dyn Stream<Item = Result<BackupResponse, Status>> + Send>>;
-
     async fn backup(
         &self,
         request: Request<BackupRequest>,
-    ) -> Result<Response<Self::BackupStream>, Status> {
+    ) -> Result<Response<Responses<BackupResponse>>, Status> {
         use backup_response::Part;
         let with_images = request.into_inner().with_images;
         let backup = self.membership.backup().await?;
@@ -283,8 +279,7 @@ impl Rpc for DaemonService {
         let parts = std::iter::once(Part::Header(header)).chain(chunks);
         let parts = stream::iter(parts.map(Ok::<Part, Status>)).chain(archive);
         let responses = parts.map_ok(|part| BackupResponse { part: Some(part) });
-        let responses: Self::BackupStream = Box::pin(responses);
-        Ok(Response::new(responses))
+        Ok(streamed(responses))
     }
 
     async fn restore(

@@ -12,6 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Server};
 use transport::Tls;
 use transport::authorize::Authorize;
@@ -134,14 +135,14 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         request.extensions_mut().insert(node);
         Ok(request)
     };
-    let rules = crate::authorize::RULES.iter().copied();
+    let rules = crate::authorize::rules();
     let router = Server::builder()
         .max_concurrent_streams(Some(STREAMS_MAX))
         .max_frame_size(transport::tls::BULK_BYTES)
         .layer(Authorize::new(rules, tls.clone(), registry)?)
         .add_routes(add_services(Routes::default(), &services.containers))
-        .add_service(ImageTransferServer::with_interceptor(services.images, caller))
-        .add_service(VolumeTransferServer::with_interceptor(services.volumes, caller))
+        .add_service(InterceptedService::new(ImageTransferServer::new(services.images), caller))
+        .add_service(InterceptedService::new(VolumeTransferServer::new(services.volumes), caller))
         .add_service(AnnouncementService::server(services.announcements));
     let incoming = transport::tls::incoming(listener, tls, policy, stop.clone());
     router.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await?;

@@ -180,7 +180,7 @@ impl RunningManager {
         let tasks = self.manager.tasks();
         let registry = authorize::registry(self.manager.store().clone());
         let connections = Connections::new(registry.clone());
-        let policy = Policy::new(authorize::RULES.iter().copied(), tls.clone(), registry)
+        let policy = Policy::new(authorize::rules(), tls.clone(), registry)
             .expect("a test holds that no RPC has two rules");
         let layer = Gate::new(policy, &events.audit);
         let router = Server::builder()

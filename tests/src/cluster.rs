@@ -117,12 +117,8 @@ impl Cluster {
 
     pub async fn token(&self, role: NodeRole) -> Result<String> {
         let mut control = self.a_manager().await?.control().await?;
-        let cluster = control
-            .get_cluster(GetClusterRequest {})
-            .await?
-            .into_inner()
-            .cluster
-            .context("a cluster")?;
+        let cluster =
+            control.get_cluster(GetClusterRequest {}).await?.cluster.context("a cluster")?;
         Ok(match role {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
@@ -298,26 +294,26 @@ impl Machine {
     }
 
     /// Connects to the control API through the daemon's socket.
-    pub async fn control(&self) -> Result<ControlClient<Channel>> {
+    pub async fn control(&self) -> Result<ControlClient> {
         Ok(ControlClient::new(self.channel().await?))
     }
 
     /// The node's view of itself.
     pub async fn self_view(&self) -> Result<NodeView> {
         let request = GetNodeRequest { key: "self".to_owned() };
-        self.control().await?.get_node(request).await?.into_inner().node.context("a node")
+        self.control().await?.get_node(request).await?.node.context("a node")
     }
 
     /// All nodes, as this manager sees them.
     pub async fn nodes(&self) -> Result<Vec<NodeView>> {
-        Ok(self.control().await?.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes)
+        Ok(self.control().await?.list_nodes(ListNodesRequest::default()).await?.nodes)
     }
 
     /// All tasks of a service, as this manager sees them.
     pub async fn tasks(&self, service: &str) -> Result<Vec<Task>> {
         let request =
             ListTasksRequest { services: vec![service.to_owned()], nodes: vec![], filters: vec![] };
-        let tasks = self.control().await?.list_tasks(request).await?.into_inner().tasks;
+        let tasks = self.control().await?.list_tasks(request).await?.tasks;
         Ok(tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?)
     }
 
@@ -340,7 +336,7 @@ impl Machine {
     pub async fn scale(&self, name: &str, replicas: u64) -> Result<()> {
         let mut control = self.control().await?;
         let request = GetServiceRequest { key: name.to_owned() };
-        let view = control.get_service(request).await?.into_inner().service;
+        let view = control.get_service(request).await?.service;
         let service = view.and_then(|view| view.service).context("a service")?;
         let mut spec = service.spec.context("a spec")?;
         spec.mode =
@@ -368,7 +364,7 @@ impl Machine {
         let mut control = self.control().await?;
         loop {
             let request = GetNodeRequest { key: node.to_string() };
-            let view = control.get_node(request).await?.into_inner().node;
+            let view = control.get_node(request).await?.node;
             let found = view.and_then(|view| view.node).context("a node")?;
             let mut spec = found.spec.context("a spec")?;
             change(&mut spec);

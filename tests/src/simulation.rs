@@ -219,8 +219,7 @@ impl Simulation {
         let issued = CaClient::new(channel)
             .issue_node_certificate(request)
             .await
-            .expect("the token is valid")
-            .into_inner();
+            .expect("the token is valid");
         issued.node_id.parse().expect("managers send valid IDs")
     }
 

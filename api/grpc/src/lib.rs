@@ -16,12 +16,11 @@ mod stack;
 pub mod status;
 mod volume_move;
 
-use std::pin::Pin;
-
 use control_api::{ControlApi, Unconfirmed};
-use futures::{Stream, StreamExt as _};
+use futures::StreamExt as _;
 use proto::control as wire;
 use proto::control::control_server::{Control, ControlServer, SERVICE_NAME};
+use proto::rpc::Responses;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
@@ -45,8 +44,7 @@ impl ControlService {
         Self::add_to(Routes::default(), api)
     }
 
-    /// Adds the service to those of a server, which must authorize the callers. `Routes` hides the
-    /// type, so that the code for all messages is generated in this crate and not in each server.
+    /// Adds the service to those of a server, which must authorize the callers.
     #[must_use]
     pub fn add_to(routes: Routes, api: ControlApi) -> Routes {
         let server = ControlServer::new(Self { api });
@@ -104,7 +102,7 @@ macro_rules! control_service {
             $($rpc:ident($request:ident) -> $response:ident = $function:path;)*
         }
         streams {
-            $($stream:ident($query:ident) -> $type:ident<$item:ident> = $source:path;)*
+            $($stream:ident($query:ident) -> $item:ident = $source:path;)*
         }
     ) => {
         #[boxed::future]
@@ -122,12 +120,10 @@ macro_rules! control_service {
                 }
             )*
             $(
-                type $type = Pin<Box<dyn Stream<Item = Result<wire::$item, Status>> + Send>>;
-
                 async fn $stream(
                     &self,
                     request: Request<wire::$query>,
-                ) -> Result<Response<Self::$type>, Status> {
+                ) -> Result<Response<Responses<wire::$item>>, Status> {
                     let api = self.api(&request, stringify!($query));
                     let unconfirmed = catch_up(&api, request.metadata()).await;
                     let messages = $source(&api, request.into_inner()).await;
@@ -207,7 +203,7 @@ control_service! {
         verify_networks(VerifyNetworksRequest) -> VerifyNetworksResponse = network::verify;
     }
     streams {
-        watch_service(WatchServiceRequest) -> WatchServiceStream<ServiceProgress> = service::watch;
-        service_logs(ServiceLogsRequest) -> ServiceLogsStream<ServiceLogsResponse> = service::logs;
+        watch_service(WatchServiceRequest) -> ServiceProgress = service::watch;
+        service_logs(ServiceLogsRequest) -> ServiceLogsResponse = service::logs;
     }
 }

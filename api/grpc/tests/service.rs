@@ -17,7 +17,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint, Server};
+use tonic::transport::{Endpoint, Server};
 use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, TaskLogLine};
 use types::network_check::NodeCheck;
 use types::{ContainerRequest, NodeId, ServiceId, ServiceSpec, TaskId, Timestamp};
@@ -77,7 +77,7 @@ impl LeaderRequests for FakeLogs {
 }
 
 struct TestServer {
-    client: ControlClient<Channel>,
+    client: ControlClient,
     proposer: Arc<LocalProposer>,
     _server: JoinSet<()>,
     _dir: tempfile::TempDir,
@@ -98,7 +98,7 @@ async fn serve() -> TestServer {
     TestServer { client: connect(&path).await, proposer, _server: server, _dir: dir }
 }
 
-async fn connect(path: &Path) -> ControlClient<Channel> {
+async fn connect(path: &Path) -> ControlClient {
     let path = path.to_owned();
     let connect = tower::service_fn(move |_| {
         let path = path.clone();
@@ -122,12 +122,12 @@ fn create(spec: &ServiceSpec) -> wire::CreateServiceRequest {
 async fn service_is_created_watched_updated_and_removed() {
     let mut server = serve().await;
     let client = &mut server.client;
-    let created = client.create_service(create(&spec("web"))).await.unwrap().into_inner();
+    let created = client.create_service(create(&spec("web"))).await.unwrap();
     let service = types::Service::try_from(created.service.unwrap()).unwrap();
     assert_eq!(service.spec, spec("web"));
 
     let watched = wire::WatchServiceRequest { key: "web".into() };
-    let mut watch = client.watch_service(watched).await.unwrap().into_inner();
+    let mut watch = client.watch_service(watched).await.unwrap();
     let first = watch.message().await.unwrap().unwrap().service.unwrap();
     assert_eq!((first.running_tasks, first.desired_tasks), (0, 1));
 
@@ -158,7 +158,7 @@ async fn service_is_created_watched_updated_and_removed() {
     assert!(stale.message().contains("update out of sequence: service web"), "{stale}");
 
     let removed = wire::RemoveServiceRequest { key: "web".into() };
-    let id = client.remove_service(removed).await.unwrap().into_inner().id;
+    let id = client.remove_service(removed).await.unwrap().id;
     assert_eq!(id.parse::<ServiceId>().unwrap(), service.id);
     assert!(watch.message().await.unwrap().unwrap().service.is_none());
     assert!(watch.message().await.unwrap().is_none(), "the stream ends with the service");
@@ -180,7 +180,7 @@ async fn errors_have_status_codes() {
     let empty = client_of().create_service(wire::CreateServiceRequest::default()).await;
     assert_eq!(empty.unwrap_err().message(), "spec: is missing");
     assert_eq!(client_of().get_service(get("nope")).await.unwrap_err().code(), Code::NotFound);
-    let id = client_of().get_service(get("web")).await.unwrap().into_inner();
+    let id = client_of().get_service(get("web")).await.unwrap();
     let service = id.service.unwrap().service.unwrap();
     let version = service.meta.unwrap().version;
     let update = |spec: &ServiceSpec, rollback| wire::UpdateServiceRequest {
@@ -204,7 +204,7 @@ async fn errors_have_status_codes() {
 
 #[tokio::test]
 async fn oversized_requests_are_rejected() {
-    let mut server = serve().await;
+    let server = serve().await;
     let mut huge = spec("web");
     Arc::make_mut(&mut huge.task).container.args = vec!["x".repeat(8 << 20)];
     let error = server.client.create_service(create(&huge)).await.unwrap_err();
@@ -213,10 +213,10 @@ async fn oversized_requests_are_rejected() {
 
 #[tokio::test]
 async fn logs_report_missing_nodes() {
-    let mut server = serve().await;
+    let server = serve().await;
     server.client.create_service(create(&spec("web"))).await.unwrap();
     let request = wire::ServiceLogsRequest { keys: vec!["web".into()], options: None };
-    let mut logs = server.client.service_logs(request).await.unwrap().into_inner();
+    let mut logs = server.client.service_logs(request).await.unwrap();
     let first = logs.message().await.unwrap().unwrap();
     assert_eq!(first.lines[0].line, b"hello");
     assert_eq!(first.lines[0].stream, proto::logs::LogStream::Stderr as i32);
@@ -226,7 +226,7 @@ async fn logs_report_missing_nodes() {
 
 #[tokio::test]
 async fn earlier_clients_do_not_remove_trusted_keys() {
-    let mut server = serve().await;
+    let server = serve().await;
     let mut cluster = types::testing::cluster();
     cluster.spec.trusted_keys.push(types::trust::TrustedKey {
         public_key: include_str!("../../../base/image/signature/src/tests/cosign.pub").to_owned(),
@@ -235,14 +235,8 @@ async fn earlier_clients_do_not_remove_trusted_keys() {
     let created = server.proposer.propose(vec![Action::Create(cluster.into())]);
     created.await.unwrap();
     for (replace_trusted_keys, remaining) in [(false, 1), (true, 0)] {
-        let read = server
-            .client
-            .get_cluster(wire::GetClusterRequest {})
-            .await
-            .unwrap()
-            .into_inner()
-            .cluster
-            .unwrap();
+        let read =
+            server.client.get_cluster(wire::GetClusterRequest {}).await.unwrap().cluster.unwrap();
         let request = wire::UpdateClusterRequest {
             version: read.meta.unwrap().version,
             spec: Some((&types::ClusterSpec::default()).into()),
@@ -250,7 +244,7 @@ async fn earlier_clients_do_not_remove_trusted_keys() {
             ..Default::default()
         };
         let updated = server.client.update_cluster(request).await.unwrap();
-        let spec = updated.into_inner().cluster.unwrap().spec.unwrap();
+        let spec = updated.cluster.unwrap().spec.unwrap();
         assert_eq!(spec.trusted_keys.len(), remaining);
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use proto::daemon::{BackupHeader, BackupRequest, BackupResponse, backup_response};
-use tonic::Streaming;
+use proto::rpc::Streaming;
 use types::Timestamp;
 use types::duration;
 use zeroize::Zeroizing;
@@ -148,9 +148,9 @@ async fn download(
     with_images: bool,
 ) -> Result<(BackupHeader, Zeroizing<Vec<u8>>, Streaming<BackupResponse>), Error> {
     use backup_response::Part;
-    let mut daemon = host.connect().await?.daemon()?;
+    let daemon = host.connect().await?.daemon()?;
     let request = BackupRequest { with_images };
-    let mut parts = daemon.backup(request).await?.into_inner();
+    let mut parts = daemon.backup(request).await?;
     let first = parts.message().await?.and_then(|response| response.part);
     let Some(Part::Header(header)) = first else {
         return Err(file::incomplete());

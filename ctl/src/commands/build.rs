@@ -21,10 +21,11 @@ use futures::future::{LocalBoxFuture, OptionFuture};
 use proto::builds as wire;
 use proto::builds::build_request::Request;
 use proto::builds::build_response::Response;
+use proto::builds::builds_client::BuildsClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::connection::connect::{Builds, Connection, Host};
+use crate::connection::connect::{Connection, Host};
 use crate::connection::session::{DetachKeys, Session, SessionOptions};
 use crate::error::Error;
 use crate::output;
@@ -62,10 +63,10 @@ impl Build {
         let (requests, stream) = mpsc::channel(QUEUE_MAX);
         let mut agents = Agents::start(&self.ssh, requests.clone()).await?;
         let node = node::select(connection, self).await?;
-        let mut builds = connection.builds(node.as_deref())?;
+        let builds = connection.builds(node.as_deref())?;
         // The queue is empty.
         send(&requests, Request::Start(start)).await;
-        let mut responses = builds.build(ReceiverStream::new(stream)).await?.into_inner();
+        let mut responses = builds.build(ReceiverStream::new(stream)).await?;
         let mode = if self.quiet { ProgressMode::Quiet } else { self.progress };
         let mut progress = Progress::new(mode, files, self.check);
         let (questions, asked) = mpsc::channel(QUEUE_MAX);
@@ -132,7 +133,7 @@ fn has_terminal() -> bool {
 }
 
 /// Connects the user to the shell in a failed step.
-async fn shell(mut builds: Builds, key: String) -> Result<(), Error> {
+async fn shell(builds: BuildsClient, key: String) -> Result<(), Error> {
     output::note(
         "This shell has the files and variables of the failed step. `exit` ends the build.",
     );

@@ -108,9 +108,9 @@ impl Prune {
         if !self.flags.confirm("This will remove the build cache.")? {
             return Ok(());
         }
-        let mut builds = self.node.connect(host).await?.build_cache()?;
+        let builds = self.node.connect(host).await?.build_cache()?;
         if request != PruneRequest::default() {
-            let usage = builds.get_usage(GetUsageRequest {}).await?.into_inner();
+            let usage = builds.get_usage(GetUsageRequest {}).await?;
             if !usage.keeps_parts {
                 let problem = "this daemon can only remove the whole cache: upgrade it, or omit \
                                --filter and --keep-storage";
@@ -118,7 +118,7 @@ impl Prune {
             }
         }
         let pruned = builds.prune(request).await?;
-        print_reclaimed(pruned.into_inner().reclaimed_bytes)
+        print_reclaimed(pruned.reclaimed_bytes)
     }
 }
 

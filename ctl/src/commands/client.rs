@@ -129,8 +129,8 @@ impl Create {
             expires_in: u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX),
             csr_pem: key.csr_pem().map_err(no_key)?,
         };
-        let mut control = host.connect().await?.control();
-        let response = control.create_client(request).await?.into_inner();
+        let control = host.connect().await?.control();
+        let response = control.create_client(request).await?;
         let root = response.root_cert_pem;
         let certificate = response.certificate_pem;
         let saved = if let Some(dir) = &self.docker_certs {
@@ -183,11 +183,11 @@ pub(crate) struct Ls {
 
 impl Ls {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         let response = control.list_clients(ListClientsRequest {}).await?;
         let now = Timestamp::now();
         let mut rows = vec![];
-        for view in response.into_inner().clients {
+        for view in response.clients {
             let client = Client::try_from(view.client.unwrap_or_default())?;
             let expires = if client.expires_at > now {
                 format!("in {}", human::duration(client.expires_at.since(now)))
@@ -214,7 +214,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         output::each(self.clients, async |key| {
             control.remove_client(RemoveClientRequest { key }).await
         })

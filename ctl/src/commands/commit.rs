@@ -2,9 +2,10 @@
 
 use clap::Args;
 use proto::local::CommitRequest;
+use proto::local::local_containers_client::LocalContainersClient;
 
 use crate::commands::container::task::on_its_node;
-use crate::connection::connect::{Host, LocalContainers};
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::image_changes::ChangeFlags;
 use crate::output;
@@ -48,11 +49,11 @@ impl Commit {
             changes: self.changes.change,
             pause: self.pause && !self.no_pause,
         };
-        let commit = async |mut client: LocalContainers| client.commit(request.clone()).await;
+        let commit = async |client: LocalContainersClient| client.commit(request.clone()).await;
         let (committed, is_here) = on_its_node(&connection, &self.container, commit).await?;
         if !is_here {
             output::note("the image is on the node of the task: see `swarmctl images --all-nodes`");
         }
-        Ok(output::line(committed.into_inner().image_id)?)
+        Ok(output::line(committed.image_id)?)
     }
 }

@@ -47,7 +47,7 @@ impl Create {
             data: content::read(&self.file)?,
         };
         let connection = host.connect().await?;
-        let response = connection.control().create_config(request).await?.into_inner();
+        let response = connection.control().create_config(request).await?;
         Ok(output::line(response.config.unwrap_or_default().id)?)
     }
 }
@@ -69,14 +69,14 @@ impl ContentKind for ConfigId {
     ) -> Result<Vec<Config>, Error> {
         let request = wire::ListConfigsRequest { filters };
         let list = connection.control().list_configs(request).await?;
-        let found = list.into_inner().configs.into_iter();
+        let found = list.configs.into_iter();
         Ok(found.map(Config::try_from).collect::<Result<_, _>>()?)
     }
 
     async fn get(connection: &Connection, key: &str) -> Result<Config, Error> {
         let key = key.to_owned();
         let request = wire::GetConfigRequest { key };
-        let found = connection.control().get_config(request).await?.into_inner();
+        let found = connection.control().get_config(request).await?;
         Ok(Config::try_from(found.config.unwrap_or_default())?)
     }
 
@@ -94,7 +94,7 @@ impl ContentKind for ConfigId {
             services,
         };
         let updated = connection.control().update_config(request).await?;
-        Ok(updated.into_inner().services)
+        Ok(updated.services)
     }
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {

@@ -85,10 +85,10 @@ impl RestartFlags {
 
 /// Names of the services that use a secret or config.
 pub(crate) async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let list = control.list_services(ListServicesRequest::default());
     let mut names = vec![];
-    for view in list.await?.into_inner().services {
+    for view in list.await?.services {
         let spec = Service::try_from(view.service.unwrap_or_default())?.spec;
         if spec.task.container.contents().any(|used| used.id == id) {
             names.push(spec.name);

@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use clap::Args;
 use proto::containers::GetFileRequest;
+use proto::containers::containers_client::ContainersClient;
 use rustix::fs::FileType;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tonic::Code;
 
-use crate::connection::connect::{Connection, Containers, Host};
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
 use crate::output::human;
@@ -131,15 +132,14 @@ impl Cp {
                 Copied::new(file.is_directory(), &local::name(path)?)
             }
             Location::Container { key, path } => {
-                let mut client = connection.container(key)?;
+                let client = connection.container(key)?;
                 let get = |path: String| GetFileRequest { path };
                 let mut file = client
                     .get_file(get(path.clone()))
                     .await
-                    .map_err(|status| named(status.into(), source))?
-                    .into_inner();
+                    .map_err(|status| named(status.into(), source))?;
                 if self.follow_link && !file.link_target.is_empty() {
-                    file = client.get_file(get(file.link_target)).await?.into_inner();
+                    file = client.get_file(get(file.link_target)).await?;
                 }
                 let is_directory = FileType::from_raw_mode(file.mode) == FileType::Directory;
                 Copied::new(is_directory, path)
@@ -163,12 +163,12 @@ fn named(error: Error, location: &Location) -> Error {
 }
 
 /// Finds out what exists at the destination in a container.
-async fn find(client: &mut Containers, key: &str, path: &str) -> Result<Destination, Error> {
+async fn find(client: &ContainersClient, key: &str, path: &str) -> Result<Destination, Error> {
     let mut found = path.to_owned();
     for _ in 0..2 {
         let request = GetFileRequest { path: found.clone() };
         let file = match client.get_file(request).await {
-            Ok(file) => file.into_inner(),
+            Ok(file) => file,
             Err(status)
                 if status.code() == Code::NotFound && !status.message().starts_with(NO_FILE) =>
             {

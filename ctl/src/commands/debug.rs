@@ -80,8 +80,8 @@ impl Topic {
 
 /// Requests the details of the local daemon. Returns the topics separately.
 async fn fetch(connection: &Connection) -> Result<(Value, GetDebugInfoResponse), Error> {
-    let mut daemon = connection.daemon()?;
-    let info = daemon.get_debug_info(GetDebugInfoRequest {}).await?.into_inner();
+    let daemon = connection.daemon()?;
+    let info = daemon.get_debug_info(GetDebugInfoRequest {}).await?;
     let topics = serde_json::from_str(&info.json)
         .map_err(|error| Error::Failed(format!("invalid response: {error}")))?;
     Ok((topics, info))
@@ -105,7 +105,7 @@ impl Log {
         match self.filter {
             None => Ok(output::line(fetch(&connection).await?.1.log_filter)?),
             Some(filter) => {
-                let mut daemon = connection.daemon()?;
+                let daemon = connection.daemon()?;
                 daemon.set_log_filter(SetLogFilterRequest { filter }).await?;
                 Ok(())
             }

@@ -21,8 +21,8 @@ pub(crate) struct Diff {
 
 impl Diff {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut client = host.connect().await?.container(&self.container)?;
-        let mut responses = client.list_changes(ListChangesRequest {}).await?.into_inner();
+        let client = host.connect().await?.container(&self.container)?;
+        let mut responses = client.list_changes(ListChangesRequest {}).await?;
         while let Some(response) = responses.message().await? {
             for change in response.changes {
                 let kind = match change.kind() {

@@ -139,7 +139,7 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
     if connection.is_remote() {
         return cluster::check(connection).await;
     }
-    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?.into_inner();
+    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     let mut own = node::check(&status);
     own.extend(node::unreachable_managers(&status).await);
     let mut findings = of_node(own);

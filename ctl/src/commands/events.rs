@@ -52,13 +52,12 @@ impl Events {
             since: point("since", self.since.as_deref(), now)?,
             until: point("until", self.until.as_deref(), now)?,
         };
-        let mut client = host.connect().await?.events();
-        let batches = if filter.requests(EventKind::Audit) {
+        let client = host.connect().await?.events();
+        let mut batches = if filter.requests(EventKind::Audit) {
             client.watch_audit(request).await?
         } else {
             client.watch(request).await?
         };
-        let mut batches = batches.into_inner();
         let mut last = self.after;
         while let Some(batch) = batches.message().await? {
             if batch.missed > 0 {

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use proto::local::ExportRequest;
+use proto::local::local_containers_client::LocalContainersClient;
 
 use crate::commands::container::task::on_its_node;
-use crate::connection::connect::{Host, LocalContainers};
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output::archive::ArchiveOutput;
 
@@ -32,9 +33,8 @@ impl Export {
         let connection = host.connect().await?;
         let key = self.container;
         let request = ExportRequest { key: key.clone() };
-        let export = async |mut client: LocalContainers| client.export(request.clone()).await;
-        let (response, _) = on_its_node(&connection, &key, export).await?;
-        let mut chunks = response.into_inner();
+        let export = async |client: LocalContainersClient| client.export(request.clone()).await;
+        let (mut chunks, _) = on_its_node(&connection, &key, export).await?;
         output.write(async || Ok(chunks.message().await?.map(|message| message.data))).await
     }
 }

@@ -87,7 +87,7 @@ pub(crate) async fn deployments(
                 status.message()
             )));
         }
-        response => response?.into_inner(),
+        response => response?,
     };
     let mut views = vec![];
     for message in response.deployments {

@@ -51,8 +51,8 @@ impl Info {
         let status = if connection.is_remote() {
             remote_status(&connection).await?
         } else {
-            let mut daemon = connection.daemon()?;
-            daemon.get_status(GetStatusRequest {}).await?.into_inner()
+            let daemon = connection.daemon()?;
+            daemon.get_status(GetStatusRequest {}).await?
         };
         let manages = status.state() == State::Active && status.role() == NodeRole::Manager;
         let summary = if manages { Some(summary(&connection).await) } else { None };
@@ -70,12 +70,11 @@ impl Info {
 
 /// Status of a remote manager, read from the cluster state.
 pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusResponse, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let key = "self".to_owned();
-    let node = control.get_node(GetNodeRequest { key }).await?.into_inner();
+    let node = control.get_node(GetNodeRequest { key }).await?;
     let node = node.node.and_then(|view| view.node).unwrap_or_default();
-    let cluster =
-        control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster.unwrap_or_default();
+    let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
     Ok(GetStatusResponse {
         state: State::Active.into(),
         node_id: node.id,
@@ -90,20 +89,18 @@ pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusRe
 
 /// Reads the cluster information. Fails if the swarm has no leader.
 async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
-    let mut control = connection.control();
-    let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+    let control = connection.control();
+    let nodes = control.list_nodes(ListNodesRequest::default()).await?.nodes;
     let services = control.list_services(ListServicesRequest::default()).await?;
-    let networks =
-        control.list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
-    let cluster =
-        control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster.unwrap_or_default();
+    let networks = control.list_networks(ListNetworksRequest::default()).await?.networks;
+    let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
     let spec = cluster.spec.unwrap_or_default();
     let grace = spec.disconnect_grace;
     let is_manager = |view: &&proto::control::NodeView| {
         view.node.as_ref().is_some_and(|node| node.manager_status.is_some())
     };
     Ok(ClusterSummary {
-        problems: health::problems(&nodes, &services.into_inner().services, &networks),
+        problems: health::problems(&nodes, &services.services, &networks),
         nodes: nodes.len(),
         managers: nodes.iter().filter(is_manager).count(),
         history_limit: spec.task_history_limit,

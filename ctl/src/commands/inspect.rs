@@ -144,7 +144,6 @@ impl Kind {
                     .control()
                     .get_task(GetTaskRequest { key })
                     .await?
-                    .into_inner()
                     .task
                     .unwrap_or_default();
                 Ok(json(Task::try_from(task)?))

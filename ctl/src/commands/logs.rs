@@ -56,7 +56,7 @@ impl Logs {
         let Ok(list) = connection.local_containers()?.list(request).await else {
             return Ok(());
         };
-        let containers = list.into_inner().containers;
+        let containers = list.containers;
         let is_same = |container: &&Container| {
             !container.is_task && self.logs.keys().contains(&container.name)
         };
@@ -78,8 +78,8 @@ impl Logs {
     ) -> Result<(), Error> {
         for key in self.logs.keys() {
             let request = ReadLogsRequest { options: Some(options) };
-            let mut containers = connection.container(key)?;
-            let mut batches = containers.read_logs(request).await?.into_inner();
+            let containers = connection.container(key)?;
+            let mut batches = containers.read_logs(request).await?;
             while let Some(batch) = batches.message().await? {
                 for line in batch.lines {
                     self.logs.print("", &line)?;

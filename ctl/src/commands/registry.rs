@@ -184,7 +184,7 @@ impl Ls {
         let request = wire::ListRegistriesRequest {};
         let list = connection.control().list_registries(request).await?;
         let now = Timestamp::now();
-        let rows = list.into_inner().registries.into_iter().map(|registry| {
+        let rows = list.registries.into_iter().map(|registry| {
             let updated = human::ago(now, Timestamp(registry.updated_at));
             let cells = [registry.registry.into(), registry.username.into(), updated.into()];
             row(&COLUMNS, cells)

@@ -104,10 +104,7 @@ impl Ls {
     }
 }
 
-async fn request(
-    connection: &Connection,
-    checks_dns: bool,
-) -> Result<Response<ListRoutesResponse>, Status> {
+async fn request(connection: &Connection, checks_dns: bool) -> Result<ListRoutesResponse, Status> {
     let request = ListRoutesRequest { checks_dns };
     connection.control().list_routes(request).await
 }
@@ -123,7 +120,7 @@ pub(crate) async fn list(connection: &Connection, checks_dns: bool) -> Result<Ro
         {
             Ok(RouteList::default())
         }
-        listed => Ok(listed?.into_inner().try_into()?),
+        listed => Ok(listed?.try_into()?),
     }
 }
 
@@ -154,7 +151,7 @@ async fn without_certificate(
     if !specs.iter().any(ServiceSpec::has_routes) {
         return Ok(vec![]);
     }
-    let listed = request(connection, false).await?.into_inner();
+    let listed = request(connection, false).await?;
     let mut routes = RouteList::try_from(listed)?.routes;
     routes.retain(|route| {
         route.route.tls != Tls::Off

@@ -71,7 +71,7 @@ impl Create {
             spec: Some((&spec).into()),
             sealed: seal(&connection, &spec.name, content).await?,
         };
-        let response = connection.control().create_secret(request).await?.into_inner();
+        let response = connection.control().create_secret(request).await?;
         Ok(output::line(response.secret.unwrap_or_default().id)?)
     }
 }
@@ -93,14 +93,14 @@ impl ContentKind for SecretId {
     ) -> Result<Vec<Secret>, Error> {
         let request = wire::ListSecretsRequest { filters };
         let list = connection.control().list_secrets(request).await?;
-        let found = list.into_inner().secrets.into_iter();
+        let found = list.secrets.into_iter();
         Ok(found.map(Secret::try_from).collect::<Result<_, _>>()?)
     }
 
     async fn get(connection: &Connection, key: &str) -> Result<Secret, Error> {
         let key = key.to_owned();
         let request = wire::GetSecretRequest { key };
-        let found = connection.control().get_secret(request).await?.into_inner();
+        let found = connection.control().get_secret(request).await?;
         Ok(Secret::try_from(found.secret.unwrap_or_default())?)
     }
 
@@ -119,7 +119,7 @@ impl ContentKind for SecretId {
             services,
         };
         let updated = connection.control().update_secret(request).await?;
-        Ok(updated.into_inner().services)
+        Ok(updated.services)
     }
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {
@@ -144,7 +144,7 @@ pub(crate) async fn seal(
 pub(crate) async fn seal_key(connection: &Connection) -> Result<SealKey, Error> {
     let request = wire::GetSealKeyRequest {};
     let key = connection.control().get_seal_key(request).await?;
-    SealKey::try_from(&key.into_inner().seal_key[..]).map_err(failed)
+    SealKey::try_from(&key.seal_key[..]).map_err(failed)
 }
 
 /// Seals the content of a secret with this name.

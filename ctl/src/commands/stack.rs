@@ -71,7 +71,7 @@ async fn services(
     filters.push(Filter { key: "label".to_owned(), value: format!("{STACK_LABEL}={stack}") });
     let request = ListServicesRequest { filters };
     let list = connection.control().list_services(request).await?;
-    Ok(list.into_inner().services)
+    Ok(list.services)
 }
 
 /// The IDs of all services of a stack.

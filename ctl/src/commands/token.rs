@@ -79,7 +79,7 @@ impl Create {
             node: self.node.unwrap_or_default(),
         };
         let response = connection.control().create_join_token(request).await?;
-        let view = response.into_inner().token.unwrap_or_default();
+        let view = response.token.unwrap_or_default();
         if !self.quiet {
             output::text(format!("Join token {} created.\n", view.name))?;
         }
@@ -92,7 +92,7 @@ async fn print(connection: &Connection, view: &JoinTokenView, quiet: bool) -> Re
         return Ok(output::line(&view.token)?);
     }
     let response = connection.control().get_cluster(GetClusterRequest {}).await?;
-    let managers = response.into_inner().cluster.unwrap_or_default().managers;
+    let managers = response.cluster.unwrap_or_default().managers;
     let addr = managers.into_iter().next().unwrap_or_default();
     if !view.node_id.is_empty() {
         return Ok(output::text(format!(
@@ -155,9 +155,9 @@ fn listed(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
 }
 
 async fn list(connection: &Connection) -> Result<Vec<JoinTokenView>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let response = control.list_join_tokens(ListJoinTokensRequest {});
-    Ok(response.await?.into_inner().tokens)
+    Ok(response.await?.tokens)
 }
 
 /// Display a join token
@@ -201,7 +201,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         output::each(self.names, async |key| {
             control.remove_join_token(RemoveJoinTokenRequest { name: key }).await
         })

@@ -34,9 +34,9 @@ impl Top {
     }
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut container = host.connect().await?.container(&self.task)?;
+        let container = host.connect().await?.container(&self.task)?;
         let request = ListProcessesRequest { ps_args: self.ps_args };
-        let list = container.list_processes(request).await?.into_inner();
+        let list = container.list_processes(request).await?;
         let processes = list.processes.into_iter().map(|process| process.values);
         let cell = |text: String| escape::value(&text).into_owned();
         let rows: Vec<Vec<String>> = std::iter::once(list.titles)

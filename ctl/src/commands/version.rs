@@ -86,7 +86,7 @@ pub(crate) async fn of_server(connection: &Connection) -> Result<String, Error> 
         return Ok(crate::commands::info::remote_status(connection).await?.version);
     }
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-    Ok(status.into_inner().version)
+    Ok(status.version)
 }
 
 fn platform() -> String {

@@ -69,9 +69,9 @@ pub(crate) async fn unused(
     all: bool,
     filters: &Filters<'_>,
 ) -> Result<Vec<String>, Error> {
-    let mut client = connection.volumes()?;
+    let client = connection.volumes()?;
     let list = client.list(ListVolumesRequest::default()).await?;
-    let mut volumes = list.into_inner().volumes;
+    let mut volumes = list.volumes;
     volumes.retain(|volume| candidate(volume).is_pruned(all, filters));
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }

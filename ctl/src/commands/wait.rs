@@ -33,7 +33,7 @@ impl Wait {
 }
 
 async fn exit_code(connection: &Connection, task: &str) -> Result<i32, Error> {
-    let mut containers = connection.container(task)?;
+    let containers = connection.container(task)?;
     let exit = containers.wait(WaitRequest::default()).await?;
-    Ok(exit.into_inner().exit_code)
+    Ok(exit.exit_code)
 }

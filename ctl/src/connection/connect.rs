@@ -16,6 +16,7 @@ use proto::daemon::volumes_client::VolumesClient;
 use proto::events::events_client::EventsClient;
 use proto::local::local_containers_client::LocalContainersClient;
 use proto::local::local_networks_client::LocalNetworksClient;
+use proto::rpc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -159,30 +160,6 @@ impl Interceptor for Traced {
     }
 }
 
-/// A client for the cluster.
-pub(crate) type Control = ControlClient<InterceptedService<ControlChannel, Traced>>;
-
-/// A client for one container or node.
-pub(crate) type Containers = ContainersClient<InterceptedService<Channel, Target>>;
-
-/// A client for the builds of one node.
-pub(crate) type Builds = BuildsClient<InterceptedService<Channel, Target>>;
-
-/// A client for the images of one node.
-pub(crate) type Images = ImagesClient<InterceptedService<Channel, Target>>;
-
-/// A client for the volumes of one node.
-pub(crate) type Volumes = VolumesClient<InterceptedService<Channel, Target>>;
-
-/// A client for the plugins of one node.
-pub(crate) type Plugins = PluginsClient<InterceptedService<Channel, Target>>;
-
-/// A client for the networks of one node.
-pub(crate) type LocalNetworks = LocalNetworksClient<InterceptedService<Channel, Target>>;
-
-/// A client for the containers of one node.
-pub(crate) type LocalContainers = LocalContainersClient<InterceptedService<Channel, Target>>;
-
 /// Selects the container or the node of a request. Without a header, it is the node that receives it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
@@ -260,10 +237,10 @@ impl Connection {
         Ok(Self { channel, remote: None, permits_stale: false, node: None })
     }
 
-    pub(crate) fn control(&self) -> Control {
+    pub(crate) fn control(&self) -> ControlClient {
         let channel =
             ControlChannel { channel: self.channel.clone(), permits_stale: self.permits_stale };
-        ControlClient::with_interceptor(channel, Traced)
+        ControlClient::new(rpc::Channel::new(InterceptedService::new(channel, Traced)))
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
@@ -284,7 +261,7 @@ impl Connection {
             return Ok(());
         }
         let status = self.daemon()?.get_status(GetStatusRequest {}).await?;
-        if status.into_inner().feature_level >= MACHINE_REQUESTS_LEVEL {
+        if status.feature_level >= MACHINE_REQUESTS_LEVEL {
             return Ok(());
         }
         let problem = "the daemon has an earlier version, which does not reach the objects of other \
@@ -304,89 +281,93 @@ impl Connection {
     }
 
     /// Client for the local node.
-    pub(crate) fn daemon(&self) -> Result<DaemonClient<Channel>, Error> {
+    pub(crate) fn daemon(&self) -> Result<DaemonClient, Error> {
         self.local()?;
         Ok(DaemonClient::new(self.channel.clone()))
     }
 
     /// Client for the images of the node.
-    pub(crate) fn images(&self) -> Result<Images, Error> {
-        let client = ImagesClient::with_interceptor(self.channel.clone(), self.machine()?);
+    pub(crate) fn images(&self) -> Result<ImagesClient, Error> {
+        let client = ImagesClient::new(self.channel_to(self.machine()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for image builds on a node; `None` for the one that receives the requests.
-    pub(crate) fn builds(&self, node: Option<&str>) -> Result<Builds, Error> {
+    pub(crate) fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
         let target =
             node.map(|node| Target::new(proto::NODE_KEY, node)).unwrap_or(Ok(Target(None)))?;
-        let client = BuildsClient::with_interceptor(self.channel.clone(), target);
+        let client = BuildsClient::new(self.channel_to(target));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for the build cache of the node.
-    pub(crate) fn build_cache(&self) -> Result<Builds, Error> {
-        Ok(BuildsClient::with_interceptor(self.channel.clone(), self.machine()?))
+    pub(crate) fn build_cache(&self) -> Result<BuildsClient, Error> {
+        Ok(BuildsClient::new(self.channel_to(self.machine()?)))
     }
 
     /// Client for the volumes of the node.
-    pub(crate) fn volumes(&self) -> Result<Volumes, Error> {
-        let client = VolumesClient::with_interceptor(self.channel.clone(), self.machine()?);
+    pub(crate) fn volumes(&self) -> Result<VolumesClient, Error> {
+        let client = VolumesClient::new(self.channel_to(self.machine()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for the plugins of the node.
-    pub(crate) fn plugins(&self) -> Result<Plugins, Error> {
-        let client = PluginsClient::with_interceptor(self.channel.clone(), self.machine()?);
+    pub(crate) fn plugins(&self) -> Result<PluginsClient, Error> {
+        let client = PluginsClient::new(self.channel_to(self.machine()?));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for the networks of the node.
-    pub(crate) fn local_networks(&self) -> Result<LocalNetworks, Error> {
-        Ok(LocalNetworksClient::with_interceptor(self.channel.clone(), self.machine()?))
+    pub(crate) fn local_networks(&self) -> Result<LocalNetworksClient, Error> {
+        Ok(LocalNetworksClient::new(self.channel_to(self.machine()?)))
     }
 
     /// Client for the containers of the node that belong to no task.
-    pub(crate) fn local_containers(&self) -> Result<LocalContainers, Error> {
+    pub(crate) fn local_containers(&self) -> Result<LocalContainersClient, Error> {
         Ok(self.local_containers_at(self.machine()?))
     }
 
     /// Client for `commit` and `export` of the container of a task, wherever it runs.
-    pub(crate) fn files_of_task(&self, key: &str) -> Result<LocalContainers, Error> {
+    pub(crate) fn files_of_task(&self, key: &str) -> Result<LocalContainersClient, Error> {
         Ok(self.local_containers_at(Target::new(proto::CONTAINER_KEY, key)?))
     }
 
-    fn local_containers_at(&self, target: Target) -> LocalContainers {
-        let client = LocalContainersClient::with_interceptor(self.channel.clone(), target);
+    fn local_containers_at(&self, target: Target) -> LocalContainersClient {
+        let client = LocalContainersClient::new(self.channel_to(target));
         client.max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
     /// Client for events.
-    pub(crate) fn events(&self) -> EventsClient<Channel> {
+    pub(crate) fn events(&self) -> EventsClient {
         EventsClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
     /// Client for a container, wherever it runs.
-    pub(crate) fn container(&self, key: &str) -> Result<Containers, Error> {
+    pub(crate) fn container(&self, key: &str) -> Result<ContainersClient, Error> {
         self.containers(proto::CONTAINER_KEY, key)
     }
 
     /// Client for the containers of a node.
-    pub(crate) fn containers_of(&self, node: &str) -> Result<Containers, Error> {
+    pub(crate) fn containers_of(&self, node: &str) -> Result<ContainersClient, Error> {
         self.containers(proto::NODE_KEY, node)
     }
 
-    fn containers(&self, header: &'static str, key: &str) -> Result<Containers, Error> {
+    fn containers(&self, header: &'static str, key: &str) -> Result<ContainersClient, Error> {
         Ok(self.containers_at(Target::new(header, key)?))
     }
 
     /// Client for the containers of the node that receives the requests.
-    pub(crate) fn containers_here(&self) -> Containers {
+    pub(crate) fn containers_here(&self) -> ContainersClient {
         self.containers_at(Target(None))
     }
 
-    fn containers_at(&self, target: Target) -> Containers {
-        let client = ContainersClient::with_interceptor(self.channel.clone(), target);
+    fn containers_at(&self, target: Target) -> ContainersClient {
+        let client = ContainersClient::new(self.channel_to(target));
         client.max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    fn channel_to(&self, target: Target) -> rpc::Channel {
+        rpc::Channel::new(InterceptedService::new(self.channel.clone(), target))
     }
 
     /// The selected node, or the machine of the daemon. A context has several managers, so it has no default.

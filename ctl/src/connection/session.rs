@@ -6,17 +6,18 @@ use std::collections::VecDeque;
 use std::io::IsTerminal as _;
 
 use proto::EXEC_INPUT_BYTES_MAX;
+use proto::builds::builds_client::BuildsClient;
+use proto::containers::containers_client::ContainersClient;
 use proto::containers::exec_request::Request;
 use proto::containers::exec_response::Response;
 use proto::containers::{
     CloseInput, DetachExec, ExecRequest, ExecResponse, ExecResult, StartAttach, StartExec,
 };
+use proto::rpc::Streaming;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
-use crate::connection::connect::{Builds, Containers};
 use crate::error::Error;
 use crate::output::{self, Stream};
 pub(crate) use syntax::detach_keys::DetachKeys;
@@ -88,19 +89,19 @@ pub(crate) enum SessionEnd {
 impl Session {
     /// Executes a program in a container.
     pub(crate) async fn exec(
-        containers: &mut Containers,
+        containers: &ContainersClient,
         start: StartExec,
         options: SessionOptions,
     ) -> Result<Self, Error> {
         let (requests, queue) = begin(Request::Start(start));
         let responses = containers.exec(queue).await?;
-        Ok(Self::new(options, requests, responses.into_inner()))
+        Ok(Self::new(options, requests, responses))
     }
 
     /// Connects to the program of a container. The session receives all output from now on, so a new
     /// container can be started afterward.
     pub(crate) async fn attach(
-        containers: &mut Containers,
+        containers: &ContainersClient,
         options: SessionOptions,
     ) -> Result<Self, Error> {
         let (requests, queue) = begin(Request::Attach(StartAttach {
@@ -109,12 +110,12 @@ impl Session {
             with_logs: false,
         }));
         let responses = containers.attach(queue).await?;
-        Ok(Self::new(options, requests, responses.into_inner()))
+        Ok(Self::new(options, requests, responses))
     }
 
     /// Connects to the shell of a failed build.
     pub(crate) async fn shell(
-        builds: &mut Builds,
+        builds: &BuildsClient,
         key: &str,
         options: SessionOptions,
     ) -> Result<Self, Error> {
@@ -123,13 +124,11 @@ impl Session {
         } else {
             Request::Input(Vec::new())
         });
-        let mut request = tonic::Request::new(queue);
         let key = key
             .parse()
             .map_err(|_| Error::Failed("the node has sent an invalid key".to_owned()))?;
-        request.metadata_mut().insert(proto::SHELL_KEY, key);
-        let responses = builds.shell(request).await?;
-        Ok(Self::new(options, requests, responses.into_inner()))
+        let responses = builds.clone().with_metadata(proto::SHELL_KEY, key).shell(queue).await?;
+        Ok(Self::new(options, requests, responses))
     }
 
     fn new(

@@ -94,9 +94,9 @@ async fn within(
 
 /// All nodes of the swarm.
 pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let list = control.list_nodes(ListNodesRequest::default()).await?;
-    let views = list.into_inner().nodes.into_iter();
+    let views = list.nodes.into_iter();
     let nodes = views.filter_map(|view| view.node).map(Node::try_from);
     Ok(nodes.collect::<Result<Vec<_>, _>>()?)
 }

@@ -2,9 +2,9 @@
 
 use docker_wire::inspect::ContainerDocument;
 use proto::containers::InspectRequest;
+use proto::containers::containers_client::ContainersClient;
 use serde_json::Value;
 
-use crate::connection::connect::Containers;
 use crate::error::Error;
 use crate::output::format::{Format, print_objects};
 
@@ -27,7 +27,7 @@ pub(crate) async fn print_each(
 }
 
 /// Describes a container, wherever it runs.
-pub(crate) async fn described(containers: &mut Containers) -> Result<ContainerDocument, Error> {
+pub(crate) async fn described(containers: &ContainersClient) -> Result<ContainerDocument, Error> {
     docker_wire::json::convert(container(containers, false).await?).map_err(|error| {
         Error::Failed(format!(
             "invalid description of a container in the daemon's response: {error}"
@@ -37,11 +37,11 @@ pub(crate) async fn described(containers: &mut Containers) -> Result<ContainerDo
 
 /// The description of a container for output, also with the fields that only a newer daemon knows.
 pub(crate) async fn container(
-    containers: &mut Containers,
+    containers: &ContainersClient,
     with_size: bool,
 ) -> Result<Value, Error> {
     let response = containers.inspect(InspectRequest { with_size }).await?;
-    parse(&response.into_inner().json)
+    parse(&response.json)
 }
 
 /// Parses an object that the daemon describes in the format of Docker's API.

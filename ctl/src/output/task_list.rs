@@ -61,16 +61,15 @@ impl TaskListOptions {
             nodes,
             filters: checked(&self.list.filters, filter::TASK)?,
         };
-        let mut control = connection.control();
+        let control = connection.control();
         let tasks = control
             .list_tasks(request)
             .await?
-            .into_inner()
             .tasks
             .into_iter()
             .map(Task::try_from)
             .collect::<Result<Vec<_>, _>>()?;
-        let list = control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes;
+        let list = control.list_nodes(ListNodesRequest::default()).await?.nodes;
         let mut nodes = Nodes::default();
         for view in list {
             if let Some(node) = view.node {
@@ -164,7 +163,6 @@ async fn trials(connection: &Connection) -> Result<Trials, Error> {
     let filters = vec![Filter { key: "label".to_owned(), value: UPDATE_STEPS.to_owned() }];
     let list = connection.control().list_services(ListServicesRequest { filters }).await?;
     let services = list
-        .into_inner()
         .services
         .into_iter()
         .filter_map(|view| view.service)

@@ -15,11 +15,12 @@ use proto::daemon as wire;
 use proto::daemon::daemon_server::DaemonServer;
 use proto::daemon::images_server::ImagesServer;
 use proto::local::local_containers_server::LocalContainersServer;
+use proto::rpc::{Responses, Streaming};
 use store::testing::LocalProposer;
 use store::{Action, Object, Propose as _, State, Store, Watch};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use transport::Tls;
 use transport::authorize::{Authorize, Caller};
 use transport::tls::CertificateStatus;
@@ -83,7 +84,7 @@ impl Daemon {
         {
             let _inside = runtime.enter();
             let listener = transport::unix::bind(&path, None).expect("the socket is free");
-            let everything = proto::RPCS.iter().map(|path| (*path, &[Caller::Local][..]));
+            let everything = proto::rpc_paths().map(|path| (path, &[Caller::Local][..]));
             let tls = Tls::new(None).expect("no identity is none that fails");
             let layer = Authorize::new(everything, tls, Arc::new(|_| CertificateStatus::Removed));
             let router = Server::builder()
@@ -416,9 +417,10 @@ impl wire::daemon_server::Daemon for Recorder {
         }))
     }
 
-    type BackupStream = Pin<Box<dyn Stream<Item = Result<wire::BackupResponse, Status>> + Send>>;
-
-    async fn backup(&self, _: Request<wire::BackupRequest>) -> GrpcResult<Self::BackupStream> {
+    async fn backup(
+        &self,
+        _: Request<wire::BackupRequest>,
+    ) -> GrpcResult<Responses<wire::BackupResponse>> {
         use wire::backup_response::Part;
         let state = backup_state();
         let header = wire::BackupHeader {

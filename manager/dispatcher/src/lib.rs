@@ -43,7 +43,6 @@ mod outgoing;
 mod reports;
 mod route_keys;
 mod secret_driver;
-mod server;
 mod service;
 mod session;
 mod stops;
@@ -54,7 +53,6 @@ mod writer;
 pub use dispatcher::Dispatcher;
 pub use options::{Answers, LeaderAddr, Options};
 pub use secret_driver::SecretDrivers;
-pub use server::Server;
 
 #[cfg(test)]
 mod tests;

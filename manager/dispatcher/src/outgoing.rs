@@ -6,8 +6,8 @@ use prost::Message as _;
 use prost::bytes::BufMut;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::dispatcher::{self as wire, assignment_change::Change, manager_message::Message};
-use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use proto::rpc::Encode;
+use tonic::codec::EncodeBuf;
 
 /// Number of the field `assignments` in `ManagerMessage`.
 const ASSIGNMENTS: u32 = 2;
@@ -43,57 +43,26 @@ impl From<Message> for Outgoing {
     }
 }
 
-/// Encodes and decodes the messages of a session.
-pub(crate) struct SessionCodec;
-
-impl Codec for SessionCodec {
-    type Encode = Outgoing;
-    type Decode = wire::AgentMessage;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for SessionCodec {
-    type Item = Outgoing;
-    type Error = Status;
-
-    fn encode(&mut self, item: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let Message::Assignments(set) = item.message else {
-            item.message.encode(buffer);
-            return Ok(());
+impl Encode for Outgoing {
+    fn encode_to(&self, buffer: &mut EncodeBuf<'_>) {
+        let Message::Assignments(set) = &self.message else {
+            self.message.encode(buffer);
+            return;
         };
-        let parts = item.endpoints.iter().map(|endpoint| &*endpoint.0);
+        let parts = self.endpoints.iter().map(|endpoint| &*endpoint.0);
         let bytes = parts.clone().map(<[u8]>::len).sum::<usize>() + set.encoded_len();
         buffer.reserve(HEADER_BYTES_MAX + bytes);
         encode_key(ASSIGNMENTS, WireType::LengthDelimited, buffer);
         encode_varint(bytes as u64, buffer);
         parts.for_each(|part| buffer.put_slice(part));
-        set.encode(buffer).map_err(|error| Status::internal(error.to_string()))
-    }
-}
-
-impl Decoder for SessionCodec {
-    type Item = wire::AgentMessage;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Self::Item>, Status> {
-        let message = wire::AgentMessage::decode(buffer).map(Some);
-        message.map_err(|error| Status::internal(error.to_string()))
+        set.encode_to(buffer);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tonic::Streaming;
-    use tonic::codec::EncodeBody;
+    use tonic::codec::{DecodeBuf, Decoder, EncodeBody, Encoder};
+    use tonic::{Status, Streaming};
 
     use super::*;
 
@@ -101,6 +70,19 @@ mod tests {
         pub(crate) fn decoded(&self) -> wire::AssignmentChange {
             let mut set = wire::Assignments::decode(&*self.0).unwrap();
             set.changes.remove(0)
+        }
+    }
+
+    /// Encodes like the server.
+    struct Manager;
+
+    impl Encoder for Manager {
+        type Item = Outgoing;
+        type Error = Status;
+
+        fn encode(&mut self, item: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+            item.encode_to(buffer);
+            Ok(())
         }
     }
 
@@ -133,7 +115,7 @@ mod tests {
                 message: set(&changes[shared..]),
                 endpoints: changes[..shared].to_vec(),
             }));
-            let body = EncodeBody::new_client(SessionCodec, sent, None, None);
+            let body = EncodeBody::new_client(Manager, sent, None, None);
             let mut received = Streaming::new_request(Agent, body, None, None);
             assert_eq!(received.message().await.unwrap(), Some(set(&changes)));
         }

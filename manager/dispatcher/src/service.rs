@@ -4,15 +4,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::dispatcher::dispatcher_server::Dispatcher as Rpc;
+use proto::dispatcher::dispatcher_server::{Dispatcher as Rpc, DispatcherServer};
 use proto::dispatcher::{self as wire, agent_message};
+use proto::rpc::{Encode, Responses, Streaming, streamed};
 use seal::SealKey;
 use store::Action;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use types::id::ParseIdError;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::{ContainerRequest, Node, NodeId};
@@ -22,11 +24,12 @@ use crate::description::description_of;
 use crate::leadership::{Leadership, not_registered};
 use crate::liveness::{Registered, TooMany};
 use crate::mailbox::Mailbox;
-use crate::outgoing::Outgoing;
 use crate::session::Session;
 use crate::wireguard_keys;
 use crate::writer::unwritten;
 
+/// Largest message from an agent: a full batch of reports with long texts.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Time limit for the registration message.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of messages that wait for the connection.
@@ -42,10 +45,19 @@ impl Dispatcher {
         status
     }
 
-    pub(crate) async fn open_session(
+    /// Creates the gRPC service. Requests need an origin in their extensions ([`transport::authorize`]).
+    #[must_use]
+    pub fn into_service(self) -> DispatcherServer {
+        DispatcherServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+}
+
+#[boxed::future]
+impl Rpc for Dispatcher {
+    async fn session(
         &self,
         request: Request<Streaming<wire::AgentMessage>>,
-    ) -> Result<Response<ReceiverStream<Result<Outgoing, Status>>>, Status> {
+    ) -> Result<Response<Responses<Box<dyn Encode>>>, Status> {
         let peer = *transport::authorize::node(&request)?;
         let node = peer.node_id;
         let addr = transport::authorize::origin(&request)?
@@ -71,20 +83,9 @@ impl Dispatcher {
         let session =
             Session::new(leadership.clone(), node, key, mailbox, outgoing, seal_key, peer.role);
         leadership.sessions.spawn(session.run(incoming));
-        Ok(Response::new(ReceiverStream::new(stream)))
-    }
-}
-
-#[boxed::future]
-impl Rpc for Dispatcher {
-    type SessionStream = tokio_stream::Empty<Result<wire::ManagerMessage, Status>>;
-
-    /// [`crate::Server`] calls `open_session` instead.
-    async fn session(
-        &self,
-        _request: Request<Streaming<wire::AgentMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
-        Err(Status::unimplemented("this server has no sessions"))
+        let messages =
+            ReceiverStream::new(stream).map(|message| Ok(Box::new(message?) as Box<dyn Encode>));
+        Ok(streamed(messages))
     }
 
     async fn permit_container(

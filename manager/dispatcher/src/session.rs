@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::dispatcher::{self as wire, agent_message, manager_message};
+use proto::rpc::Streaming;
 use seal::SealKey;
 use store::{Action, State};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::Status;
 use types::id::RandomSource;
 use types::{NodeId, NodeRole, Task, TaskId};
 

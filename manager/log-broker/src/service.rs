@@ -2,10 +2,11 @@
 
 use proto::logs::log_broker_server::{LogBroker as Rpc, LogBrokerServer};
 use proto::logs::{self as wire};
+use proto::rpc::{Responses, Streaming, streamed};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use types::NodeId;
 
 use crate::LogBroker;
@@ -14,7 +15,7 @@ use crate::hub::{MESSAGES_MAX, MessageSender};
 impl LogBroker {
     /// Creates the gRPC service. Requests need an origin in their extensions ([`transport::authorize`]).
     #[must_use]
-    pub fn into_service(self) -> LogBrokerServer<Self> {
+    pub fn into_service(self) -> LogBrokerServer {
         LogBrokerServer::new(self)
     }
 
@@ -56,12 +57,10 @@ impl LogBroker {
 
 #[boxed::future]
 impl Rpc for LogBroker {
-    type PublishStream = ReceiverStream<Result<wire::BrokerMessage, Status>>;
-
     async fn publish(
         &self,
         request: Request<Streaming<wire::PublishMessage>>,
-    ) -> Result<Response<Self::PublishStream>, Status> {
+    ) -> Result<Response<Responses<wire::BrokerMessage>>, Status> {
         let node = transport::authorize::node(&request)?.node_id;
         if !self.hub.lock().is_open() {
             return Err(Status::failed_precondition("this manager is not the leader"));
@@ -69,6 +68,6 @@ impl Rpc for LogBroker {
         let (messages, stream) = mpsc::channel(MESSAGES_MAX);
         let broker = self.clone();
         self.streams.spawn(broker.listen(node, messages, request.into_inner()));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(streamed(ReceiverStream::new(stream)))
     }
 }

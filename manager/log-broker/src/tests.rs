@@ -5,13 +5,14 @@ use std::time::Duration;
 use proto::logs::broker_message::Message;
 use proto::logs::log_broker_client::LogBrokerClient;
 use proto::logs::{self as wire};
+use proto::rpc::Streaming;
 use store::testing::LocalProposer;
 use store::{Action, LoopMonitor, Propose, Store};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 use types::logs::{LogOptions, LogSelector, TaskLogLine};
 use types::{NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
@@ -54,11 +55,8 @@ impl Fixture {
         let channel = transport::testing::connect(number, service, &mut self.tasks);
         let (outgoing, queue) = mpsc::channel(16);
         let before = self.broker.hub.lock().publishers_count();
-        let incoming = LogBrokerClient::new(channel)
-            .publish(ReceiverStream::new(queue))
-            .await
-            .unwrap()
-            .into_inner();
+        let incoming =
+            LogBrokerClient::new(channel).publish(ReceiverStream::new(queue)).await.unwrap();
         until(|| self.broker.hub.lock().publishers_count() > before).await;
         Node { outgoing, incoming }
     }

@@ -30,7 +30,6 @@ use openraft::error::{
 use openraft::{BasicNode, ChangeMembers, Config, ReadPolicy, SnapshotPolicy};
 use tokio::time::Instant;
 
-pub(crate) use serve::AppendResponses;
 pub(crate) use shared_state::SharedState;
 
 use self::log_store::LogStore;

@@ -230,7 +230,7 @@ impl Raft {
 
     /// gRPC service for other members. The caller must authorize requests. Without an [`Admission`],
     /// it adds every member that requests it.
-    pub fn grpc_service(&self, admission: Option<Arc<dyn Admission>>) -> RaftServer<GrpcService> {
+    pub fn grpc_service(&self, admission: Option<Arc<dyn Admission>>) -> RaftServer {
         RaftServer::new(GrpcService::new(self.clone(), admission))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -260,7 +260,7 @@ impl Inner {
         if let Err(error) = connected {
             return self.call_failed(error, leader.id);
         }
-        let call = self.peers.call(&leader.addr, Lane::Entries, left, |mut client| async move {
+        let call = self.peers.call(&leader.addr, Lane::Entries, left, |client| async move {
             client.propose(request).await
         });
         let answered = tokio::select! {
@@ -296,7 +296,7 @@ impl Inner {
             Err(declined) => return declined_try(declined),
         };
         let request = pb::ReadIndexRequest { timeout_ms: forward_ms(left) };
-        let call = self.peers.call(&leader.addr, Lane::Control, left, |mut client| async move {
+        let call = self.peers.call(&leader.addr, Lane::Control, left, |client| async move {
             client.read_index(request).await
         });
         let answered = tokio::select! {

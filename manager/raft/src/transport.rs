@@ -114,11 +114,7 @@ impl Peers {
     }
 
     /// Returns a client for the member at `addr`, with an existing or a new connection.
-    pub(crate) async fn client(
-        &self,
-        addr: &str,
-        lane: Lane,
-    ) -> Result<RaftClient<Channel>, CallError> {
+    pub(crate) async fn client(&self, addr: &str, lane: Lane) -> Result<RaftClient, CallError> {
         let key = (addr.to_owned(), lane);
         let generation = self.dialer.generation();
         let connection = {
@@ -187,17 +183,17 @@ impl Peers {
         addr: &str,
         lane: Lane,
         timeout: Duration,
-        call: impl FnOnce(RaftClient<Channel>) -> F,
+        call: impl FnOnce(RaftClient) -> F,
     ) -> Result<T, CallError>
     where
-        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+        F: Future<Output = Result<T, tonic::Status>>,
     {
         let whole = async {
             let client = self.client(addr, lane).await?;
             call(client).await.map_err(|status| self.failed(addr, lane, &status))
         };
         match tokio::time::timeout(timeout, whole).await {
-            Ok(outcome) => outcome.map(tonic::Response::into_inner),
+            Ok(outcome) => outcome,
             Err(_) => {
                 self.forget(addr, lane);
                 Err(CallError::Timeout { addr: addr.to_owned(), waited: timeout })

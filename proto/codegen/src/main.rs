@@ -3,10 +3,15 @@
 //! The generated code is checked in, so that building the programs needs no protobuf compiler. A
 //! test fails if it does not match the `.proto` files.
 
+mod services;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use protox::prost_reflect::prost_types::FileDescriptorSet;
+
+use crate::services::snake_case;
 
 /// Large variants of messages that are sent by the thousand. Each variant would need the memory of the largest.
 const BOXED: [&str; 6] = [
@@ -34,7 +39,7 @@ fn proto_crate() -> PathBuf {
     own.join("..")
 }
 
-/// Writes the messages, the services and two tables of all RPCs into `directory`.
+/// Writes the messages, the services and the tables of all RPCs into `directory`.
 fn generate(directory: &Path) -> Result<()> {
     std::fs::create_dir_all(directory)?;
     let source = proto_crate().join("proto");
@@ -47,41 +52,41 @@ fn generate(directory: &Path) -> Result<()> {
     }
     files.sort();
     let descriptors = protox::compile(&files, [&source])?;
-    let mut rpcs = String::from("&[\n");
-    let mut arms = String::new();
-    for file in &descriptors.file {
-        for service in &file.service {
-            for method in &service.method {
-                let package = file.package();
-                let service = service.name();
-                let path = format!("/{package}.{service}/{}", method.name());
-                writeln!(rpcs, "    \"{path}\",")?;
-                let request = method.input_type().replace('.', "::");
-                writeln!(
-                    arms,
-                    "    \"{path}\" => Some(crate::packages{request}::decode(bytes).map(drop)),"
-                )?;
-            }
-        }
+    write_tables(&descriptors, directory)?;
+    let mut config = prost_build::Config::new();
+    for path in BOXED {
+        config.boxed(path);
     }
-    std::fs::write(directory.join("rpcs.rs"), rpcs + "]\n")?;
-    std::fs::write(
-        directory.join("decode_request.rs"),
-        format!("match path {{\n{arms}    _ => None,\n}}\n"),
-    )?;
-    let builder =
-        BOXED.iter().fold(tonic_prost_build::configure(), |builder, path| builder.boxed(path));
-    builder
+    config
+        .service_generator(Box::new(services::Generator))
         // Ordered maps, because messages are compared by their bytes.
-        .btree_map(".")
+        .btree_map(["."])
         .out_dir(directory)
         .include_file("packages.rs")
         .compile_fds(descriptors)?;
-    for entry in std::fs::read_dir(directory)? {
-        let path = entry?.path();
-        let code = std::fs::read_to_string(&path)?;
-        std::fs::write(&path, code.replace("#[async_trait]", "#[boxed::future]"))?;
+    Ok(())
+}
+
+/// Writes a typed constant for each RPC, and a list of all paths with a decoder of their request.
+fn write_tables(descriptors: &FileDescriptorSet, directory: &Path) -> Result<()> {
+    let mut constants = String::new();
+    let mut decoders = String::from("&[\n");
+    for file in &descriptors.file {
+        for service in &file.service {
+            writeln!(constants, "pub mod {} {{", snake_case(service.name()))?;
+            writeln!(constants, "    use crate::{{packages::*, rpc::Rpc}};")?;
+            for method in &service.method {
+                let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                let name = snake_case(method.name()).to_uppercase();
+                let request = method.input_type().trim_start_matches('.').replace('.', "::");
+                writeln!(constants, "    pub const {name}: Rpc<{request}> = Rpc::new({path:?});")?;
+                writeln!(decoders, "    ({path:?}, is_valid::<packages::{request}>),")?;
+            }
+            writeln!(constants, "}}")?;
+        }
     }
+    std::fs::write(directory.join("rpcs.rs"), constants)?;
+    std::fs::write(directory.join("decoders.rs"), decoders + "]\n")?;
     Ok(())
 }
 

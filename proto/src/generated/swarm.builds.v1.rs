@@ -481,636 +481,107 @@ pub struct GetUsageResponse {
     #[prost(bool, tag = "3")]
     pub keeps_parts: bool,
 }
-/// Generated client implementations.
 pub mod builds_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct BuildsClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl BuildsClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(BuildsClient);
+    impl BuildsClient {
+        pub fn build(
+            &self,
+            requests: impl Stream<Item = BuildRequest> + Send + 'static,
+        ) -> Opening<BuildResponse> {
+            self.0.open("/swarm.builds.v1.Builds/Build", Requests::stream(requests))
         }
-    }
-    impl<T> BuildsClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn shell(
+            &self,
+            requests: impl Stream<
+                Item = super::super::super::containers::v1::ExecRequest,
+            > + Send + 'static,
+        ) -> Opening<super::super::super::containers::v1::ExecResponse> {
+            self.0.open("/swarm.builds.v1.Builds/Shell", Requests::stream(requests))
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn read_step(&self, request: ReadStepRequest) -> Opening<ReadStepResponse> {
+            self.0
+                .open(
+                    "/swarm.builds.v1.Builds/ReadStep",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> BuildsClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            BuildsClient::new(InterceptedService::new(inner, interceptor))
+        pub fn get_usage(&self, request: GetUsageRequest) -> Call<GetUsageResponse> {
+            self.0
+                .call(
+                    "/swarm.builds.v1.Builds/GetUsage",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Builds an image. The client first describes the build, and then answers the requests of the node for
-        /// files and secrets. The build ends if the client disconnects.
-        pub async fn build(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::BuildRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::BuildResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.builds.v1.Builds/Build",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.builds.v1.Builds", "Build"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Connects to the shell of a failed step, which the header `swarm-shell` selects.
-        pub async fn shell(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<
-                Message = super::super::super::containers::v1::ExecRequest,
-            >,
-        ) -> std::result::Result<
-            tonic::Response<
-                tonic::codec::Streaming<
-                    super::super::super::containers::v1::ExecResponse,
-                >,
-            >,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.builds.v1.Builds/Shell",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.builds.v1.Builds", "Shell"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Returns the result of a step for a build on another node. It is empty if the cache has none.
-        pub async fn read_step(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReadStepRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ReadStepResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.builds.v1.Builds/ReadStep",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.builds.v1.Builds", "ReadStep"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Returns the size of the cache.
-        pub async fn get_usage(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetUsageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetUsageResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.builds.v1.Builds/GetUsage",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.builds.v1.Builds", "GetUsage"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes the results of earlier builds that no image contains.
-        pub async fn prune(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PruneRequest>,
-        ) -> std::result::Result<tonic::Response<super::PruneResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.builds.v1.Builds/Prune",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.builds.v1.Builds", "Prune"));
-            self.inner.unary(req, path, codec).await
+        pub fn prune(&self, request: PruneRequest) -> Call<PruneResponse> {
+            self.0
+                .call(
+                    "/swarm.builds.v1.Builds/Prune",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod builds_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with BuildsServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.builds.v1.Builds";
     #[boxed::future]
-    pub trait Builds: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Build method.
-        type BuildStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::BuildResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+    pub trait Builds: Send + Sync + 'static {
         /// Builds an image. The client first describes the build, and then answers the requests of the node for
         /// files and secrets. The build ends if the client disconnects.
         async fn build(
             &self,
-            request: tonic::Request<tonic::Streaming<super::BuildRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::BuildStream>, tonic::Status>;
-        /// Server streaming response type for the Shell method.
-        type ShellStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<
-                    super::super::super::containers::v1::ExecResponse,
-                    tonic::Status,
-                >,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<Streaming<BuildRequest>>,
+        ) -> Result<Response<Responses<BuildResponse>>, Status>;
         /// Connects to the shell of a failed step, which the header `swarm-shell` selects.
         async fn shell(
             &self,
-            request: tonic::Request<
-                tonic::Streaming<super::super::super::containers::v1::ExecRequest>,
-            >,
-        ) -> std::result::Result<tonic::Response<Self::ShellStream>, tonic::Status>;
-        /// Server streaming response type for the ReadStep method.
-        type ReadStepStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ReadStepResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<Streaming<super::super::super::containers::v1::ExecRequest>>,
+        ) -> Result<
+            Response<Responses<super::super::super::containers::v1::ExecResponse>>,
+            Status,
+        >;
         /// Returns the result of a step for a build on another node. It is empty if the cache has none.
         async fn read_step(
             &self,
-            request: tonic::Request<super::ReadStepRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ReadStepStream>, tonic::Status>;
+            request: Request<ReadStepRequest>,
+        ) -> Result<Response<Responses<ReadStepResponse>>, Status>;
         /// Returns the size of the cache.
         async fn get_usage(
             &self,
-            request: tonic::Request<super::GetUsageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetUsageResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetUsageRequest>,
+        ) -> Result<Response<GetUsageResponse>, Status>;
         /// Removes the results of earlier builds that no image contains.
         async fn prune(
             &self,
-            request: tonic::Request<super::PruneRequest>,
-        ) -> std::result::Result<tonic::Response<super::PruneResponse>, tonic::Status>;
+            request: Request<PruneRequest>,
+        ) -> Result<Response<PruneResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct BuildsServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> BuildsServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type BuildsServer = Server<dyn Builds>;
+    impl BuildsServer {
+        pub fn new(service: impl Builds) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for BuildsServer<T>
-    where
-        T: Builds,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/swarm.builds.v1.Builds/Build" => {
-                    #[allow(non_camel_case_types)]
-                    struct BuildSvc<T: Builds>(pub Arc<T>);
-                    impl<T: Builds> tonic::server::StreamingService<super::BuildRequest>
-                    for BuildSvc<T> {
-                        type Response = super::BuildResponse;
-                        type ResponseStream = T::BuildStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::BuildRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Builds>::build(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BuildSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.builds.v1.Builds/Shell" => {
-                    #[allow(non_camel_case_types)]
-                    struct ShellSvc<T: Builds>(pub Arc<T>);
-                    impl<
-                        T: Builds,
-                    > tonic::server::StreamingService<
-                        super::super::super::containers::v1::ExecRequest,
-                    > for ShellSvc<T> {
-                        type Response = super::super::super::containers::v1::ExecResponse;
-                        type ResponseStream = T::ShellStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<
-                                    super::super::super::containers::v1::ExecRequest,
-                                >,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Builds>::shell(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ShellSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+    impl Service for dyn Builds {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
+                "/swarm.builds.v1.Builds/Build" => call.stream(self, Self::build, many),
+                "/swarm.builds.v1.Builds/Shell" => call.stream(self, Self::shell, many),
                 "/swarm.builds.v1.Builds/ReadStep" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadStepSvc<T: Builds>(pub Arc<T>);
-                    impl<
-                        T: Builds,
-                    > tonic::server::ServerStreamingService<super::ReadStepRequest>
-                    for ReadStepSvc<T> {
-                        type Response = super::ReadStepResponse;
-                        type ResponseStream = T::ReadStepStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadStepRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Builds>::read_step(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadStepSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::read_step, many)
                 }
                 "/swarm.builds.v1.Builds/GetUsage" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetUsageSvc<T: Builds>(pub Arc<T>);
-                    impl<T: Builds> tonic::server::UnaryService<super::GetUsageRequest>
-                    for GetUsageSvc<T> {
-                        type Response = super::GetUsageResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetUsageRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Builds>::get_usage(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetUsageSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_usage, one)
                 }
-                "/swarm.builds.v1.Builds/Prune" => {
-                    #[allow(non_camel_case_types)]
-                    struct PruneSvc<T: Builds>(pub Arc<T>);
-                    impl<T: Builds> tonic::server::UnaryService<super::PruneRequest>
-                    for PruneSvc<T> {
-                        type Response = super::PruneResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PruneRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Builds>::prune(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PruneSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                "/swarm.builds.v1.Builds/Prune" => call.single(self, Self::prune, one),
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for BuildsServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.builds.v1.Builds";
-    impl<T> tonic::server::NamedService for BuildsServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

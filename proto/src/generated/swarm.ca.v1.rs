@@ -49,462 +49,89 @@ pub struct IssueNodeCertificateResponse {
     #[prost(string, repeated, tag = "6")]
     pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// Generated client implementations.
 pub mod ca_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct CaClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl CaClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(CaClient);
+    impl CaClient {
+        pub fn get_root_certificate(
+            &self,
+            request: GetRootCertificateRequest,
+        ) -> Call<GetRootCertificateResponse> {
+            self.0
+                .call(
+                    "/swarm.ca.v1.Ca/GetRootCertificate",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> CaClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn issue_node_certificate(
+            &self,
+            request: IssueNodeCertificateRequest,
+        ) -> Call<IssueNodeCertificateResponse> {
+            self.0
+                .call(
+                    "/swarm.ca.v1.Ca/IssueNodeCertificate",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> CaClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            CaClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// The root bundle. Join tokens contain the digest of exactly these bytes.
-        pub async fn get_root_certificate(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetRootCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetRootCertificateResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.ca.v1.Ca/GetRootCertificate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.ca.v1.Ca", "GetRootCertificate"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Issues the first certificate for a join token, or renews the certificate of the caller.
-        pub async fn issue_node_certificate(
-            &mut self,
-            request: impl tonic::IntoRequest<super::IssueNodeCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::IssueNodeCertificateResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.ca.v1.Ca/IssueNodeCertificate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.ca.v1.Ca", "IssueNodeCertificate"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Issues a certificate for the node's last certified key, if the previous certificate expired or
-        /// its root was replaced while the node was off.
-        pub async fn reissue_node_certificate(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReissueNodeCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::IssueNodeCertificateResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.ca.v1.Ca/ReissueNodeCertificate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.ca.v1.Ca", "ReissueNodeCertificate"));
-            self.inner.unary(req, path, codec).await
+        pub fn reissue_node_certificate(
+            &self,
+            request: ReissueNodeCertificateRequest,
+        ) -> Call<IssueNodeCertificateResponse> {
+            self.0
+                .call(
+                    "/swarm.ca.v1.Ca/ReissueNodeCertificate",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod ca_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with CaServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.ca.v1.Ca";
     #[boxed::future]
-    pub trait Ca: std::marker::Send + std::marker::Sync + 'static {
+    pub trait Ca: Send + Sync + 'static {
         /// The root bundle. Join tokens contain the digest of exactly these bytes.
         async fn get_root_certificate(
             &self,
-            request: tonic::Request<super::GetRootCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetRootCertificateResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetRootCertificateRequest>,
+        ) -> Result<Response<GetRootCertificateResponse>, Status>;
         /// Issues the first certificate for a join token, or renews the certificate of the caller.
         async fn issue_node_certificate(
             &self,
-            request: tonic::Request<super::IssueNodeCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::IssueNodeCertificateResponse>,
-            tonic::Status,
-        >;
+            request: Request<IssueNodeCertificateRequest>,
+        ) -> Result<Response<IssueNodeCertificateResponse>, Status>;
         /// Issues a certificate for the node's last certified key, if the previous certificate expired or
         /// its root was replaced while the node was off.
         async fn reissue_node_certificate(
             &self,
-            request: tonic::Request<super::ReissueNodeCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::IssueNodeCertificateResponse>,
-            tonic::Status,
-        >;
+            request: Request<ReissueNodeCertificateRequest>,
+        ) -> Result<Response<IssueNodeCertificateResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct CaServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> CaServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type CaServer = Server<dyn Ca>;
+    impl CaServer {
+        pub fn new(service: impl Ca) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for CaServer<T>
-    where
-        T: Ca,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Ca {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.ca.v1.Ca/GetRootCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetRootCertificateSvc<T: Ca>(pub Arc<T>);
-                    impl<
-                        T: Ca,
-                    > tonic::server::UnaryService<super::GetRootCertificateRequest>
-                    for GetRootCertificateSvc<T> {
-                        type Response = super::GetRootCertificateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetRootCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Ca>::get_root_certificate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetRootCertificateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_root_certificate, one)
                 }
                 "/swarm.ca.v1.Ca/IssueNodeCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct IssueNodeCertificateSvc<T: Ca>(pub Arc<T>);
-                    impl<
-                        T: Ca,
-                    > tonic::server::UnaryService<super::IssueNodeCertificateRequest>
-                    for IssueNodeCertificateSvc<T> {
-                        type Response = super::IssueNodeCertificateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::IssueNodeCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Ca>::issue_node_certificate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = IssueNodeCertificateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::issue_node_certificate, one)
                 }
                 "/swarm.ca.v1.Ca/ReissueNodeCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReissueNodeCertificateSvc<T: Ca>(pub Arc<T>);
-                    impl<
-                        T: Ca,
-                    > tonic::server::UnaryService<super::ReissueNodeCertificateRequest>
-                    for ReissueNodeCertificateSvc<T> {
-                        type Response = super::IssueNodeCertificateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReissueNodeCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Ca>::reissue_node_certificate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReissueNodeCertificateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::reissue_node_certificate, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for CaServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.ca.v1.Ca";
-    impl<T> tonic::server::NamedService for CaServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -445,1345 +445,271 @@ impl WaitCondition {
         }
     }
 }
-/// Generated client implementations.
 pub mod containers_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
+    use super::*;
+    use crate::rpc::*;
+    client_type!(ContainersClient);
+    impl ContainersClient {
+        pub fn exec(
+            &self,
+            requests: impl Stream<Item = ExecRequest> + Send + 'static,
+        ) -> Opening<ExecResponse> {
+            self.0
+                .open("/swarm.containers.v1.Containers/Exec", Requests::stream(requests))
+        }
+        pub fn attach(
+            &self,
+            requests: impl Stream<Item = ExecRequest> + Send + 'static,
+        ) -> Opening<ExecResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/Attach",
+                    Requests::stream(requests),
+                )
+        }
+        pub fn forward(
+            &self,
+            requests: impl Stream<Item = ForwardRequest> + Send + 'static,
+        ) -> Opening<ForwardResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/Forward",
+                    Requests::stream(requests),
+                )
+        }
+        pub fn get_file(&self, request: GetFileRequest) -> Call<GetFileResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/GetFile",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn read_files(
+            &self,
+            request: ReadFilesRequest,
+        ) -> Opening<ReadFilesResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/ReadFiles",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn write_files(
+            &self,
+            requests: impl Stream<Item = WriteFilesRequest> + Send + 'static,
+        ) -> Call<WriteFilesResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/WriteFiles",
+                    Requests::stream(requests),
+                )
+        }
+        pub fn list_changes(
+            &self,
+            request: ListChangesRequest,
+        ) -> Opening<ListChangesResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/ListChanges",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn watch_statistics(
+            &self,
+            request: WatchStatisticsRequest,
+        ) -> Opening<WatchStatisticsResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/WatchStatistics",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_processes(
+            &self,
+            request: ListProcessesRequest,
+        ) -> Call<ListProcessesResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/ListProcesses",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn inspect(&self, request: InspectRequest) -> Call<InspectResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/Inspect",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn read_logs(&self, request: ReadLogsRequest) -> Opening<ReadLogsResponse> {
+            self.0
+                .open(
+                    "/swarm.containers.v1.Containers/ReadLogs",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn wait(&self, request: WaitRequest) -> Call<WaitResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/Wait",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn stop(&self, request: StopRequest) -> Call<StopResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/Stop",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn kill(&self, request: KillRequest) -> Call<KillResponse> {
+            self.0
+                .call(
+                    "/swarm.containers.v1.Containers/Kill",
+                    Requests::single(Box::new(request)),
+                )
+        }
+    }
+}
+pub mod containers_server {
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.containers.v1.Containers";
     /// The containers of a node: those of its tasks, and local ones.
     ///
     /// The header `swarm-container` selects a container by name, ID or unique ID prefix, or by a service with
     /// one running task. Managers forward requests to the node of the task. Requests about several containers
     /// have the header `swarm-node` instead, with the ID or the hostname of a node; without both headers, the
     /// node that receives a request answers it.
-    #[derive(Debug, Clone)]
-    pub struct ContainersClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ContainersClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> ContainersClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ContainersClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ContainersClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Executes a program in a running container. The program receives SIGHUP when the stream ends, unless
-        /// it is detached.
-        pub async fn exec(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ExecRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExecResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Exec",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Exec"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Connects to the program of the container itself. The end of the stream does not affect it.
-        pub async fn attach(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ExecRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExecResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Attach",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Attach"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Transfers the data of one TCP connection, or the datagrams of one UDP client, to a port on which a
-        /// program of the container listens, even if only on the loopback address.
-        pub async fn forward(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ForwardRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ForwardResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Forward",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Forward"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Describes a path in the file system of the container.
-        pub async fn get_file(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetFileRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetFileResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/GetFile",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "GetFile"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a path and everything below it as a tar archive in chunks.
-        pub async fn read_files(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReadFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ReadFilesResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/ReadFiles",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "ReadFiles"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Extracts a tar archive. The first message contains the options, the following ones the archive.
-        pub async fn write_files(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::WriteFilesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::WriteFilesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/WriteFiles",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "WriteFiles"));
-            self.inner.client_streaming(req, path, codec).await
-        }
-        /// Returns the paths that differ from the image.
-        pub async fn list_changes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListChangesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ListChangesResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/ListChanges",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.containers.v1.Containers", "ListChanges"),
-                );
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Returns the resource usage of containers, once or regularly.
-        pub async fn watch_statistics(
-            &mut self,
-            request: impl tonic::IntoRequest<super::WatchStatisticsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::WatchStatisticsResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/WatchStatistics",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.containers.v1.Containers", "WatchStatistics"),
-                );
-            self.inner.server_streaming(req, path, codec).await
-        }
-        pub async fn list_processes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListProcessesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListProcessesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/ListProcesses",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.containers.v1.Containers", "ListProcesses"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn inspect(
-            &mut self,
-            request: impl tonic::IntoRequest<super::InspectRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Inspect",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Inspect"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the logs of a container, which also exist on the node if no manager responds.
-        pub async fn read_logs(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReadLogsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ReadLogsResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/ReadLogs",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "ReadLogs"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Waits until the container has ended.
-        pub async fn wait(
-            &mut self,
-            request: impl tonic::IntoRequest<super::WaitRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaitResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Wait",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Wait"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Sends the stop signal, and SIGKILL after the grace period. The service of a task then replaces it.
-        pub async fn stop(
-            &mut self,
-            request: impl tonic::IntoRequest<super::StopRequest>,
-        ) -> std::result::Result<tonic::Response<super::StopResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Stop",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Stop"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Sends a signal to a running container. Waits for its end after SIGKILL.
-        pub async fn kill(
-            &mut self,
-            request: impl tonic::IntoRequest<super::KillRequest>,
-        ) -> std::result::Result<tonic::Response<super::KillResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.containers.v1.Containers/Kill",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.containers.v1.Containers", "Kill"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod containers_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ContainersServer.
     #[boxed::future]
-    pub trait Containers: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Exec method.
-        type ExecStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExecResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+    pub trait Containers: Send + Sync + 'static {
         /// Executes a program in a running container. The program receives SIGHUP when the stream ends, unless
         /// it is detached.
         async fn exec(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ExecRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ExecStream>, tonic::Status>;
-        /// Server streaming response type for the Attach method.
-        type AttachStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExecResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<Streaming<ExecRequest>>,
+        ) -> Result<Response<Responses<ExecResponse>>, Status>;
         /// Connects to the program of the container itself. The end of the stream does not affect it.
         async fn attach(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ExecRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::AttachStream>, tonic::Status>;
-        /// Server streaming response type for the Forward method.
-        type ForwardStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ForwardResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<Streaming<ExecRequest>>,
+        ) -> Result<Response<Responses<ExecResponse>>, Status>;
         /// Transfers the data of one TCP connection, or the datagrams of one UDP client, to a port on which a
         /// program of the container listens, even if only on the loopback address.
         async fn forward(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ForwardRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ForwardStream>, tonic::Status>;
+            request: Request<Streaming<ForwardRequest>>,
+        ) -> Result<Response<Responses<ForwardResponse>>, Status>;
         /// Describes a path in the file system of the container.
         async fn get_file(
             &self,
-            request: tonic::Request<super::GetFileRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetFileResponse>, tonic::Status>;
-        /// Server streaming response type for the ReadFiles method.
-        type ReadFilesStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ReadFilesResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<GetFileRequest>,
+        ) -> Result<Response<GetFileResponse>, Status>;
         /// Returns a path and everything below it as a tar archive in chunks.
         async fn read_files(
             &self,
-            request: tonic::Request<super::ReadFilesRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ReadFilesStream>, tonic::Status>;
+            request: Request<ReadFilesRequest>,
+        ) -> Result<Response<Responses<ReadFilesResponse>>, Status>;
         /// Extracts a tar archive. The first message contains the options, the following ones the archive.
         async fn write_files(
             &self,
-            request: tonic::Request<tonic::Streaming<super::WriteFilesRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<super::WriteFilesResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the ListChanges method.
-        type ListChangesStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ListChangesResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<Streaming<WriteFilesRequest>>,
+        ) -> Result<Response<WriteFilesResponse>, Status>;
         /// Returns the paths that differ from the image.
         async fn list_changes(
             &self,
-            request: tonic::Request<super::ListChangesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::ListChangesStream>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the WatchStatistics method.
-        type WatchStatisticsStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::WatchStatisticsResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<ListChangesRequest>,
+        ) -> Result<Response<Responses<ListChangesResponse>>, Status>;
         /// Returns the resource usage of containers, once or regularly.
         async fn watch_statistics(
             &self,
-            request: tonic::Request<super::WatchStatisticsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::WatchStatisticsStream>,
-            tonic::Status,
-        >;
+            request: Request<WatchStatisticsRequest>,
+        ) -> Result<Response<Responses<WatchStatisticsResponse>>, Status>;
         async fn list_processes(
             &self,
-            request: tonic::Request<super::ListProcessesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListProcessesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListProcessesRequest>,
+        ) -> Result<Response<ListProcessesResponse>, Status>;
         async fn inspect(
             &self,
-            request: tonic::Request<super::InspectRequest>,
-        ) -> std::result::Result<tonic::Response<super::InspectResponse>, tonic::Status>;
-        /// Server streaming response type for the ReadLogs method.
-        type ReadLogsStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ReadLogsResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<InspectRequest>,
+        ) -> Result<Response<InspectResponse>, Status>;
         /// Returns the logs of a container, which also exist on the node if no manager responds.
         async fn read_logs(
             &self,
-            request: tonic::Request<super::ReadLogsRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ReadLogsStream>, tonic::Status>;
+            request: Request<ReadLogsRequest>,
+        ) -> Result<Response<Responses<ReadLogsResponse>>, Status>;
         /// Waits until the container has ended.
         async fn wait(
             &self,
-            request: tonic::Request<super::WaitRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaitResponse>, tonic::Status>;
+            request: Request<WaitRequest>,
+        ) -> Result<Response<WaitResponse>, Status>;
         /// Sends the stop signal, and SIGKILL after the grace period. The service of a task then replaces it.
         async fn stop(
             &self,
-            request: tonic::Request<super::StopRequest>,
-        ) -> std::result::Result<tonic::Response<super::StopResponse>, tonic::Status>;
+            request: Request<StopRequest>,
+        ) -> Result<Response<StopResponse>, Status>;
         /// Sends a signal to a running container. Waits for its end after SIGKILL.
         async fn kill(
             &self,
-            request: tonic::Request<super::KillRequest>,
-        ) -> std::result::Result<tonic::Response<super::KillResponse>, tonic::Status>;
+            request: Request<KillRequest>,
+        ) -> Result<Response<KillResponse>, Status>;
     }
-    /// The containers of a node: those of its tasks, and local ones.
-    ///
-    /// The header `swarm-container` selects a container by name, ID or unique ID prefix, or by a service with
-    /// one running task. Managers forward requests to the node of the task. Requests about several containers
-    /// have the header `swarm-node` instead, with the ID or the hostname of a node; without both headers, the
-    /// node that receives a request answers it.
-    #[derive(Debug)]
-    pub struct ContainersServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ContainersServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type ContainersServer = Server<dyn Containers>;
+    impl ContainersServer {
+        pub fn new(service: impl Containers) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ContainersServer<T>
-    where
-        T: Containers,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Containers {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.containers.v1.Containers/Exec" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExecSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::StreamingService<super::ExecRequest>
-                    for ExecSvc<T> {
-                        type Response = super::ExecResponse;
-                        type ResponseStream = T::ExecStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ExecRequest>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::exec(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExecSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::exec, many)
                 }
                 "/swarm.containers.v1.Containers/Attach" => {
-                    #[allow(non_camel_case_types)]
-                    struct AttachSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::StreamingService<super::ExecRequest>
-                    for AttachSvc<T> {
-                        type Response = super::ExecResponse;
-                        type ResponseStream = T::AttachStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ExecRequest>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::attach(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AttachSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::attach, many)
                 }
                 "/swarm.containers.v1.Containers/Forward" => {
-                    #[allow(non_camel_case_types)]
-                    struct ForwardSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::StreamingService<super::ForwardRequest>
-                    for ForwardSvc<T> {
-                        type Response = super::ForwardResponse;
-                        type ResponseStream = T::ForwardStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ForwardRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::forward(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ForwardSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::forward, many)
                 }
                 "/swarm.containers.v1.Containers/GetFile" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetFileSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::UnaryService<super::GetFileRequest>
-                    for GetFileSvc<T> {
-                        type Response = super::GetFileResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetFileRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::get_file(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetFileSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_file, one)
                 }
                 "/swarm.containers.v1.Containers/ReadFiles" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadFilesSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::ServerStreamingService<super::ReadFilesRequest>
-                    for ReadFilesSvc<T> {
-                        type Response = super::ReadFilesResponse;
-                        type ResponseStream = T::ReadFilesStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadFilesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::read_files(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadFilesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::read_files, many)
                 }
                 "/swarm.containers.v1.Containers/WriteFiles" => {
-                    #[allow(non_camel_case_types)]
-                    struct WriteFilesSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::ClientStreamingService<super::WriteFilesRequest>
-                    for WriteFilesSvc<T> {
-                        type Response = super::WriteFilesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::WriteFilesRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::write_files(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WriteFilesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::write_files, one)
                 }
                 "/swarm.containers.v1.Containers/ListChanges" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListChangesSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::ServerStreamingService<super::ListChangesRequest>
-                    for ListChangesSvc<T> {
-                        type Response = super::ListChangesResponse;
-                        type ResponseStream = T::ListChangesStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListChangesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::list_changes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListChangesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_changes, many)
                 }
                 "/swarm.containers.v1.Containers/WatchStatistics" => {
-                    #[allow(non_camel_case_types)]
-                    struct WatchStatisticsSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::ServerStreamingService<
-                        super::WatchStatisticsRequest,
-                    > for WatchStatisticsSvc<T> {
-                        type Response = super::WatchStatisticsResponse;
-                        type ResponseStream = T::WatchStatisticsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WatchStatisticsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::watch_statistics(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WatchStatisticsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::watch_statistics, many)
                 }
                 "/swarm.containers.v1.Containers/ListProcesses" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListProcessesSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::UnaryService<super::ListProcessesRequest>
-                    for ListProcessesSvc<T> {
-                        type Response = super::ListProcessesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListProcessesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::list_processes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListProcessesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_processes, one)
                 }
                 "/swarm.containers.v1.Containers/Inspect" => {
-                    #[allow(non_camel_case_types)]
-                    struct InspectSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::UnaryService<super::InspectRequest>
-                    for InspectSvc<T> {
-                        type Response = super::InspectResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InspectRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::inspect(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InspectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::inspect, one)
                 }
                 "/swarm.containers.v1.Containers/ReadLogs" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadLogsSvc<T: Containers>(pub Arc<T>);
-                    impl<
-                        T: Containers,
-                    > tonic::server::ServerStreamingService<super::ReadLogsRequest>
-                    for ReadLogsSvc<T> {
-                        type Response = super::ReadLogsResponse;
-                        type ResponseStream = T::ReadLogsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadLogsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::read_logs(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadLogsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::read_logs, many)
                 }
                 "/swarm.containers.v1.Containers/Wait" => {
-                    #[allow(non_camel_case_types)]
-                    struct WaitSvc<T: Containers>(pub Arc<T>);
-                    impl<T: Containers> tonic::server::UnaryService<super::WaitRequest>
-                    for WaitSvc<T> {
-                        type Response = super::WaitResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WaitRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::wait(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WaitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::wait, one)
                 }
                 "/swarm.containers.v1.Containers/Stop" => {
-                    #[allow(non_camel_case_types)]
-                    struct StopSvc<T: Containers>(pub Arc<T>);
-                    impl<T: Containers> tonic::server::UnaryService<super::StopRequest>
-                    for StopSvc<T> {
-                        type Response = super::StopResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StopRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::stop(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StopSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::stop, one)
                 }
                 "/swarm.containers.v1.Containers/Kill" => {
-                    #[allow(non_camel_case_types)]
-                    struct KillSvc<T: Containers>(pub Arc<T>);
-                    impl<T: Containers> tonic::server::UnaryService<super::KillRequest>
-                    for KillSvc<T> {
-                        type Response = super::KillResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::KillRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Containers>::kill(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KillSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::kill, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for ContainersServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.containers.v1.Containers";
-    impl<T> tonic::server::NamedService for ContainersServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

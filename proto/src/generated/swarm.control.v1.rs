@@ -1331,4893 +1331,1065 @@ impl ResolveImages {
         }
     }
 }
-/// Generated client implementations.
 pub mod control_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct ControlClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ControlClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> ControlClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ControlClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ControlClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        pub async fn get_cluster(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetCluster",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetCluster"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Updates the swarm settings.
-        pub async fn update_cluster(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/UpdateCluster",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "UpdateCluster"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the key that unlocks managers after a restart.
-        pub async fn get_unlock_key(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetUnlockKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetUnlockKeyResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetUnlockKey",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetUnlockKey"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Starts a rotation of the root CA, reverts it, or skips nodes that are down.
-        pub async fn rotate_root(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RotateRootRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RotateRootResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RotateRoot",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RotateRoot"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn rotate_join_token(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RotateJoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RotateJoinTokenResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RotateJoinToken",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RotateJoinToken"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Join tokens in addition to the two permanent ones.
-        pub async fn create_join_token(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateJoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateJoinTokenResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/CreateJoinToken",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "CreateJoinToken"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_join_tokens(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListJoinTokensRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListJoinTokensResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListJoinTokens",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListJoinTokens"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_join_token(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveJoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveJoinTokenResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveJoinToken",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveJoinToken"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Remote clients with a certificate.
-        pub async fn create_client(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateClientRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateClientResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/CreateClient",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "CreateClient"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_clients(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListClientsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListClientsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListClients",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListClients"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_client(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveClientRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveClientResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveClient",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveClient"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_nodes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListNodes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListNodes"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn update_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/UpdateNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "UpdateNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns what an update would do, without doing it.
-        pub async fn plan_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PlanNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PlanNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/PlanNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "PlanNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_node(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNodeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveNode"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Gives up volumes of a removed node, so that the tasks that wait for them start.
-        pub async fn abandon_volumes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AbandonVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AbandonVolumesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/AbandonVolumes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "AbandonVolumes"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Starts to move a volume, with those that its tasks need on the same node, or returns the move that already
-        /// does this. It continues without the client.
-        pub async fn move_volume(
-            &mut self,
-            request: impl tonic::IntoRequest<super::MoveVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MoveVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/MoveVolume",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "MoveVolume"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_volume_move(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetVolumeMoveRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetVolumeMoveResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetVolumeMove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetVolumeMove"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the volumes of a node that services would wait for if it were drained.
-        pub async fn list_needed_volumes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListNeededVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNeededVolumesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListNeededVolumes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.control.v1.Control", "ListNeededVolumes"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn create_service(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/CreateService",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "CreateService"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_services(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListServicesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListServicesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListServices",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListServices"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_service(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetService",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetService"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn update_service(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/UpdateService",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "UpdateService"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_service(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveService",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveService"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Starts the next run of a job now.
-        pub async fn run_job(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RunJobRequest>,
-        ) -> std::result::Result<tonic::Response<super::RunJobResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RunJob",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RunJob"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Ends the present step of a service's trial, or of all trials of a stack that wait.
-        pub async fn promote(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PromoteRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/Promote",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "Promote"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Starts to move tasks to nodes with fewer tasks.
-        pub async fn rebalance(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RebalanceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RebalanceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/Rebalance",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "Rebalance"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_routes(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListRoutesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRoutesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListRoutes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListRoutes"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Advances the next order of a certificate that has failed.
-        pub async fn retry_certificate(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RetryCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RetryCertificateResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RetryCertificate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RetryCertificate"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns what a creation or update would do, without doing it.
-        pub async fn plan_service(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PlanServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PlanServiceResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/PlanService",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "PlanService"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Sends the service's state now and after each change, until the caller cancels.
-        pub async fn watch_service(
-            &mut self,
-            request: impl tonic::IntoRequest<super::WatchServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ServiceProgress>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/WatchService",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "WatchService"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        pub async fn service_logs(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ServiceLogsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ServiceLogsResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ServiceLogs",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ServiceLogs"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Creates and updates all objects of an application, completely or not at all.
-        pub async fn deploy_stack(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DeployStackRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeployStackResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/DeployStack",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "DeployStack"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Restores the objects of an earlier deployment.
-        pub async fn rollback_stack(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RollbackStackRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RollbackStackResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RollbackStack",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RollbackStack"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_stack(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveStackRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveStackResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveStack",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveStack"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the history of a service or stack.
-        pub async fn list_deployments(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListDeploymentsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeploymentsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListDeployments",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListDeployments"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_tasks(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListTasksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTasksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListTasks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListTasks"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_task(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetTaskRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetTaskResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetTask",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetTask"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Credentials for registries that all nodes use.
-        pub async fn login_registry(
-            &mut self,
-            request: impl tonic::IntoRequest<super::LoginRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::LoginRegistryResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/LoginRegistry",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "LoginRegistry"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn logout_registry(
-            &mut self,
-            request: impl tonic::IntoRequest<super::LogoutRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::LogoutRegistryResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/LogoutRegistry",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "LogoutRegistry"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_registries(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListRegistriesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRegistriesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListRegistries",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListRegistries"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the key that encrypts secrets for this manager.
-        pub async fn get_seal_key(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetSealKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetSealKeyResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetSealKey",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetSealKey"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn create_secret(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateSecretResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/CreateSecret",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "CreateSecret"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_secrets(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListSecretsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListSecretsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListSecrets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListSecrets"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_secret(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetSecretResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetSecret",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetSecret"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn update_secret(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateSecretResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/UpdateSecret",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "UpdateSecret"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_secret(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveSecretResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveSecret",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveSecret"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn create_config(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateConfigResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/CreateConfig",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "CreateConfig"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_configs(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListConfigsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListConfigsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListConfigs",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListConfigs"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_config(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetConfigResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetConfig",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetConfig"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn update_config(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateConfigResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/UpdateConfig",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "UpdateConfig"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_config(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveConfigResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveConfig",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveConfig"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn create_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/CreateNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "CreateNetwork"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_networks(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNetworksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ListNetworks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListNetworks"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn get_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/GetNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetNetwork"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/RemoveNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveNetwork"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes all networks without services and tasks.
-        pub async fn prune_networks(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PruneNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneNetworksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/PruneNetworks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "PruneNetworks"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Attaches a running task to an attachable network, until it is disconnected or ends.
-        pub async fn connect_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ConnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConnectNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/ConnectNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "ConnectNetwork"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn disconnect_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DisconnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisconnectNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/DisconnectNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.control.v1.Control", "DisconnectNetwork"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
-        /// Compares the networks of every node with the store, and repairs differences.
-        pub async fn verify_networks(
-            &mut self,
-            request: impl tonic::IntoRequest<super::VerifyNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VerifyNetworksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.control.v1.Control/VerifyNetworks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.control.v1.Control", "VerifyNetworks"));
-            self.inner.unary(req, path, codec).await
+    use super::*;
+    use crate::rpc::*;
+    client_type!(ControlClient);
+    impl ControlClient {
+        pub fn get_cluster(
+            &self,
+            request: GetClusterRequest,
+        ) -> Call<GetClusterResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetCluster",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn update_cluster(
+            &self,
+            request: UpdateClusterRequest,
+        ) -> Call<UpdateClusterResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateCluster",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_unlock_key(
+            &self,
+            request: GetUnlockKeyRequest,
+        ) -> Call<GetUnlockKeyResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetUnlockKey",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rotate_root(
+            &self,
+            request: RotateRootRequest,
+        ) -> Call<RotateRootResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RotateRoot",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rotate_join_token(
+            &self,
+            request: RotateJoinTokenRequest,
+        ) -> Call<RotateJoinTokenResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RotateJoinToken",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_join_token(
+            &self,
+            request: CreateJoinTokenRequest,
+        ) -> Call<CreateJoinTokenResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateJoinToken",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_join_tokens(
+            &self,
+            request: ListJoinTokensRequest,
+        ) -> Call<ListJoinTokensResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListJoinTokens",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_join_token(
+            &self,
+            request: RemoveJoinTokenRequest,
+        ) -> Call<RemoveJoinTokenResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveJoinToken",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_client(
+            &self,
+            request: CreateClientRequest,
+        ) -> Call<CreateClientResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateClient",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_clients(
+            &self,
+            request: ListClientsRequest,
+        ) -> Call<ListClientsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListClients",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_client(
+            &self,
+            request: RemoveClientRequest,
+        ) -> Call<RemoveClientResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveClient",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_nodes(&self, request: ListNodesRequest) -> Call<ListNodesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListNodes",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_node(&self, request: GetNodeRequest) -> Call<GetNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetNode",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn update_node(
+            &self,
+            request: UpdateNodeRequest,
+        ) -> Call<UpdateNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateNode",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn plan_node(&self, request: PlanNodeRequest) -> Call<PlanNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/PlanNode",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_node(
+            &self,
+            request: RemoveNodeRequest,
+        ) -> Call<RemoveNodeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveNode",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn abandon_volumes(
+            &self,
+            request: AbandonVolumesRequest,
+        ) -> Call<AbandonVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/AbandonVolumes",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn move_volume(
+            &self,
+            request: MoveVolumeRequest,
+        ) -> Call<MoveVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/MoveVolume",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_volume_move(
+            &self,
+            request: GetVolumeMoveRequest,
+        ) -> Call<GetVolumeMoveResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetVolumeMove",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_needed_volumes(
+            &self,
+            request: ListNeededVolumesRequest,
+        ) -> Call<ListNeededVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListNeededVolumes",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_service(
+            &self,
+            request: CreateServiceRequest,
+        ) -> Call<CreateServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_services(
+            &self,
+            request: ListServicesRequest,
+        ) -> Call<ListServicesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListServices",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_service(
+            &self,
+            request: GetServiceRequest,
+        ) -> Call<GetServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn update_service(
+            &self,
+            request: UpdateServiceRequest,
+        ) -> Call<UpdateServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_service(
+            &self,
+            request: RemoveServiceRequest,
+        ) -> Call<RemoveServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn run_job(&self, request: RunJobRequest) -> Call<RunJobResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RunJob",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn promote(&self, request: PromoteRequest) -> Call<PromoteResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/Promote",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rebalance(&self, request: RebalanceRequest) -> Call<RebalanceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/Rebalance",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_routes(
+            &self,
+            request: ListRoutesRequest,
+        ) -> Call<ListRoutesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListRoutes",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn retry_certificate(
+            &self,
+            request: RetryCertificateRequest,
+        ) -> Call<RetryCertificateResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RetryCertificate",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn plan_service(
+            &self,
+            request: PlanServiceRequest,
+        ) -> Call<PlanServiceResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/PlanService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn watch_service(
+            &self,
+            request: WatchServiceRequest,
+        ) -> Opening<ServiceProgress> {
+            self.0
+                .open(
+                    "/swarm.control.v1.Control/WatchService",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn service_logs(
+            &self,
+            request: ServiceLogsRequest,
+        ) -> Opening<ServiceLogsResponse> {
+            self.0
+                .open(
+                    "/swarm.control.v1.Control/ServiceLogs",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn deploy_stack(
+            &self,
+            request: DeployStackRequest,
+        ) -> Call<DeployStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/DeployStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn rollback_stack(
+            &self,
+            request: RollbackStackRequest,
+        ) -> Call<RollbackStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RollbackStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_stack(
+            &self,
+            request: RemoveStackRequest,
+        ) -> Call<RemoveStackResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveStack",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_deployments(
+            &self,
+            request: ListDeploymentsRequest,
+        ) -> Call<ListDeploymentsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListDeployments",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_tasks(&self, request: ListTasksRequest) -> Call<ListTasksResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListTasks",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_task(&self, request: GetTaskRequest) -> Call<GetTaskResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetTask",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn login_registry(
+            &self,
+            request: LoginRegistryRequest,
+        ) -> Call<LoginRegistryResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/LoginRegistry",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn logout_registry(
+            &self,
+            request: LogoutRegistryRequest,
+        ) -> Call<LogoutRegistryResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/LogoutRegistry",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_registries(
+            &self,
+            request: ListRegistriesRequest,
+        ) -> Call<ListRegistriesResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListRegistries",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_seal_key(
+            &self,
+            request: GetSealKeyRequest,
+        ) -> Call<GetSealKeyResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetSealKey",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_secret(
+            &self,
+            request: CreateSecretRequest,
+        ) -> Call<CreateSecretResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateSecret",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_secrets(
+            &self,
+            request: ListSecretsRequest,
+        ) -> Call<ListSecretsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListSecrets",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_secret(&self, request: GetSecretRequest) -> Call<GetSecretResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetSecret",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn update_secret(
+            &self,
+            request: UpdateSecretRequest,
+        ) -> Call<UpdateSecretResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateSecret",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_secret(
+            &self,
+            request: RemoveSecretRequest,
+        ) -> Call<RemoveSecretResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveSecret",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_config(
+            &self,
+            request: CreateConfigRequest,
+        ) -> Call<CreateConfigResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateConfig",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_configs(
+            &self,
+            request: ListConfigsRequest,
+        ) -> Call<ListConfigsResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListConfigs",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_config(&self, request: GetConfigRequest) -> Call<GetConfigResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetConfig",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn update_config(
+            &self,
+            request: UpdateConfigRequest,
+        ) -> Call<UpdateConfigResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/UpdateConfig",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_config(
+            &self,
+            request: RemoveConfigRequest,
+        ) -> Call<RemoveConfigResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveConfig",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn create_network(
+            &self,
+            request: CreateNetworkRequest,
+        ) -> Call<CreateNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/CreateNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn list_networks(
+            &self,
+            request: ListNetworksRequest,
+        ) -> Call<ListNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ListNetworks",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn get_network(
+            &self,
+            request: GetNetworkRequest,
+        ) -> Call<GetNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/GetNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn remove_network(
+            &self,
+            request: RemoveNetworkRequest,
+        ) -> Call<RemoveNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/RemoveNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn prune_networks(
+            &self,
+            request: PruneNetworksRequest,
+        ) -> Call<PruneNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/PruneNetworks",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn connect_network(
+            &self,
+            request: ConnectNetworkRequest,
+        ) -> Call<ConnectNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/ConnectNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn disconnect_network(
+            &self,
+            request: DisconnectNetworkRequest,
+        ) -> Call<DisconnectNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/DisconnectNetwork",
+                    Requests::single(Box::new(request)),
+                )
+        }
+        pub fn verify_networks(
+            &self,
+            request: VerifyNetworksRequest,
+        ) -> Call<VerifyNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.control.v1.Control/VerifyNetworks",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod control_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.control.v1.Control";
     #[boxed::future]
-    pub trait Control: std::marker::Send + std::marker::Sync + 'static {
+    pub trait Control: Send + Sync + 'static {
         async fn get_cluster(
             &self,
-            request: tonic::Request<super::GetClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetClusterResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetClusterRequest>,
+        ) -> Result<Response<GetClusterResponse>, Status>;
         /// Updates the swarm settings.
         async fn update_cluster(
             &self,
-            request: tonic::Request<super::UpdateClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateClusterResponse>,
-            tonic::Status,
-        >;
+            request: Request<UpdateClusterRequest>,
+        ) -> Result<Response<UpdateClusterResponse>, Status>;
         /// Returns the key that unlocks managers after a restart.
         async fn get_unlock_key(
             &self,
-            request: tonic::Request<super::GetUnlockKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetUnlockKeyResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetUnlockKeyRequest>,
+        ) -> Result<Response<GetUnlockKeyResponse>, Status>;
         /// Starts a rotation of the root CA, reverts it, or skips nodes that are down.
         async fn rotate_root(
             &self,
-            request: tonic::Request<super::RotateRootRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RotateRootResponse>,
-            tonic::Status,
-        >;
+            request: Request<RotateRootRequest>,
+        ) -> Result<Response<RotateRootResponse>, Status>;
         async fn rotate_join_token(
             &self,
-            request: tonic::Request<super::RotateJoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RotateJoinTokenResponse>,
-            tonic::Status,
-        >;
+            request: Request<RotateJoinTokenRequest>,
+        ) -> Result<Response<RotateJoinTokenResponse>, Status>;
         /// Join tokens in addition to the two permanent ones.
         async fn create_join_token(
             &self,
-            request: tonic::Request<super::CreateJoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateJoinTokenResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateJoinTokenRequest>,
+        ) -> Result<Response<CreateJoinTokenResponse>, Status>;
         async fn list_join_tokens(
             &self,
-            request: tonic::Request<super::ListJoinTokensRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListJoinTokensResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListJoinTokensRequest>,
+        ) -> Result<Response<ListJoinTokensResponse>, Status>;
         async fn remove_join_token(
             &self,
-            request: tonic::Request<super::RemoveJoinTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveJoinTokenResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveJoinTokenRequest>,
+        ) -> Result<Response<RemoveJoinTokenResponse>, Status>;
         /// Remote clients with a certificate.
         async fn create_client(
             &self,
-            request: tonic::Request<super::CreateClientRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateClientResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateClientRequest>,
+        ) -> Result<Response<CreateClientResponse>, Status>;
         async fn list_clients(
             &self,
-            request: tonic::Request<super::ListClientsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListClientsResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListClientsRequest>,
+        ) -> Result<Response<ListClientsResponse>, Status>;
         async fn remove_client(
             &self,
-            request: tonic::Request<super::RemoveClientRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveClientResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveClientRequest>,
+        ) -> Result<Response<RemoveClientResponse>, Status>;
         async fn list_nodes(
             &self,
-            request: tonic::Request<super::ListNodesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNodesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListNodesRequest>,
+        ) -> Result<Response<ListNodesResponse>, Status>;
         async fn get_node(
             &self,
-            request: tonic::Request<super::GetNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetNodeResponse>, tonic::Status>;
+            request: Request<GetNodeRequest>,
+        ) -> Result<Response<GetNodeResponse>, Status>;
         async fn update_node(
             &self,
-            request: tonic::Request<super::UpdateNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateNodeResponse>,
-            tonic::Status,
-        >;
+            request: Request<UpdateNodeRequest>,
+        ) -> Result<Response<UpdateNodeResponse>, Status>;
         /// Returns what an update would do, without doing it.
         async fn plan_node(
             &self,
-            request: tonic::Request<super::PlanNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PlanNodeResponse>,
-            tonic::Status,
-        >;
+            request: Request<PlanNodeRequest>,
+        ) -> Result<Response<PlanNodeResponse>, Status>;
         async fn remove_node(
             &self,
-            request: tonic::Request<super::RemoveNodeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNodeResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveNodeRequest>,
+        ) -> Result<Response<RemoveNodeResponse>, Status>;
         /// Gives up volumes of a removed node, so that the tasks that wait for them start.
         async fn abandon_volumes(
             &self,
-            request: tonic::Request<super::AbandonVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AbandonVolumesResponse>,
-            tonic::Status,
-        >;
+            request: Request<AbandonVolumesRequest>,
+        ) -> Result<Response<AbandonVolumesResponse>, Status>;
         /// Starts to move a volume, with those that its tasks need on the same node, or returns the move that already
         /// does this. It continues without the client.
         async fn move_volume(
             &self,
-            request: tonic::Request<super::MoveVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MoveVolumeResponse>,
-            tonic::Status,
-        >;
+            request: Request<MoveVolumeRequest>,
+        ) -> Result<Response<MoveVolumeResponse>, Status>;
         async fn get_volume_move(
             &self,
-            request: tonic::Request<super::GetVolumeMoveRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetVolumeMoveResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetVolumeMoveRequest>,
+        ) -> Result<Response<GetVolumeMoveResponse>, Status>;
         /// Returns the volumes of a node that services would wait for if it were drained.
         async fn list_needed_volumes(
             &self,
-            request: tonic::Request<super::ListNeededVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNeededVolumesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListNeededVolumesRequest>,
+        ) -> Result<Response<ListNeededVolumesResponse>, Status>;
         async fn create_service(
             &self,
-            request: tonic::Request<super::CreateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateServiceResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateServiceRequest>,
+        ) -> Result<Response<CreateServiceResponse>, Status>;
         async fn list_services(
             &self,
-            request: tonic::Request<super::ListServicesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListServicesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListServicesRequest>,
+        ) -> Result<Response<ListServicesResponse>, Status>;
         async fn get_service(
             &self,
-            request: tonic::Request<super::GetServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetServiceResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetServiceRequest>,
+        ) -> Result<Response<GetServiceResponse>, Status>;
         async fn update_service(
             &self,
-            request: tonic::Request<super::UpdateServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateServiceResponse>,
-            tonic::Status,
-        >;
+            request: Request<UpdateServiceRequest>,
+        ) -> Result<Response<UpdateServiceResponse>, Status>;
         async fn remove_service(
             &self,
-            request: tonic::Request<super::RemoveServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveServiceResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveServiceRequest>,
+        ) -> Result<Response<RemoveServiceResponse>, Status>;
         /// Starts the next run of a job now.
         async fn run_job(
             &self,
-            request: tonic::Request<super::RunJobRequest>,
-        ) -> std::result::Result<tonic::Response<super::RunJobResponse>, tonic::Status>;
+            request: Request<RunJobRequest>,
+        ) -> Result<Response<RunJobResponse>, Status>;
         /// Ends the present step of a service's trial, or of all trials of a stack that wait.
         async fn promote(
             &self,
-            request: tonic::Request<super::PromoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::PromoteResponse>, tonic::Status>;
+            request: Request<PromoteRequest>,
+        ) -> Result<Response<PromoteResponse>, Status>;
         /// Starts to move tasks to nodes with fewer tasks.
         async fn rebalance(
             &self,
-            request: tonic::Request<super::RebalanceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RebalanceResponse>,
-            tonic::Status,
-        >;
+            request: Request<RebalanceRequest>,
+        ) -> Result<Response<RebalanceResponse>, Status>;
         async fn list_routes(
             &self,
-            request: tonic::Request<super::ListRoutesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRoutesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListRoutesRequest>,
+        ) -> Result<Response<ListRoutesResponse>, Status>;
         /// Advances the next order of a certificate that has failed.
         async fn retry_certificate(
             &self,
-            request: tonic::Request<super::RetryCertificateRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RetryCertificateResponse>,
-            tonic::Status,
-        >;
+            request: Request<RetryCertificateRequest>,
+        ) -> Result<Response<RetryCertificateResponse>, Status>;
         /// Returns what a creation or update would do, without doing it.
         async fn plan_service(
             &self,
-            request: tonic::Request<super::PlanServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PlanServiceResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the WatchService method.
-        type WatchServiceStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ServiceProgress, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<PlanServiceRequest>,
+        ) -> Result<Response<PlanServiceResponse>, Status>;
         /// Sends the service's state now and after each change, until the caller cancels.
         async fn watch_service(
             &self,
-            request: tonic::Request<super::WatchServiceRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::WatchServiceStream>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the ServiceLogs method.
-        type ServiceLogsStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ServiceLogsResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<WatchServiceRequest>,
+        ) -> Result<Response<Responses<ServiceProgress>>, Status>;
         async fn service_logs(
             &self,
-            request: tonic::Request<super::ServiceLogsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::ServiceLogsStream>,
-            tonic::Status,
-        >;
+            request: Request<ServiceLogsRequest>,
+        ) -> Result<Response<Responses<ServiceLogsResponse>>, Status>;
         /// Creates and updates all objects of an application, completely or not at all.
         async fn deploy_stack(
             &self,
-            request: tonic::Request<super::DeployStackRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeployStackResponse>,
-            tonic::Status,
-        >;
+            request: Request<DeployStackRequest>,
+        ) -> Result<Response<DeployStackResponse>, Status>;
         /// Restores the objects of an earlier deployment.
         async fn rollback_stack(
             &self,
-            request: tonic::Request<super::RollbackStackRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RollbackStackResponse>,
-            tonic::Status,
-        >;
+            request: Request<RollbackStackRequest>,
+        ) -> Result<Response<RollbackStackResponse>, Status>;
         async fn remove_stack(
             &self,
-            request: tonic::Request<super::RemoveStackRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveStackResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveStackRequest>,
+        ) -> Result<Response<RemoveStackResponse>, Status>;
         /// Returns the history of a service or stack.
         async fn list_deployments(
             &self,
-            request: tonic::Request<super::ListDeploymentsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListDeploymentsResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListDeploymentsRequest>,
+        ) -> Result<Response<ListDeploymentsResponse>, Status>;
         async fn list_tasks(
             &self,
-            request: tonic::Request<super::ListTasksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTasksResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListTasksRequest>,
+        ) -> Result<Response<ListTasksResponse>, Status>;
         async fn get_task(
             &self,
-            request: tonic::Request<super::GetTaskRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetTaskResponse>, tonic::Status>;
+            request: Request<GetTaskRequest>,
+        ) -> Result<Response<GetTaskResponse>, Status>;
         /// Credentials for registries that all nodes use.
         async fn login_registry(
             &self,
-            request: tonic::Request<super::LoginRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::LoginRegistryResponse>,
-            tonic::Status,
-        >;
+            request: Request<LoginRegistryRequest>,
+        ) -> Result<Response<LoginRegistryResponse>, Status>;
         async fn logout_registry(
             &self,
-            request: tonic::Request<super::LogoutRegistryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::LogoutRegistryResponse>,
-            tonic::Status,
-        >;
+            request: Request<LogoutRegistryRequest>,
+        ) -> Result<Response<LogoutRegistryResponse>, Status>;
         async fn list_registries(
             &self,
-            request: tonic::Request<super::ListRegistriesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListRegistriesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListRegistriesRequest>,
+        ) -> Result<Response<ListRegistriesResponse>, Status>;
         /// Returns the key that encrypts secrets for this manager.
         async fn get_seal_key(
             &self,
-            request: tonic::Request<super::GetSealKeyRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetSealKeyResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetSealKeyRequest>,
+        ) -> Result<Response<GetSealKeyResponse>, Status>;
         async fn create_secret(
             &self,
-            request: tonic::Request<super::CreateSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateSecretResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateSecretRequest>,
+        ) -> Result<Response<CreateSecretResponse>, Status>;
         async fn list_secrets(
             &self,
-            request: tonic::Request<super::ListSecretsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListSecretsResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListSecretsRequest>,
+        ) -> Result<Response<ListSecretsResponse>, Status>;
         async fn get_secret(
             &self,
-            request: tonic::Request<super::GetSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetSecretResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetSecretRequest>,
+        ) -> Result<Response<GetSecretResponse>, Status>;
         async fn update_secret(
             &self,
-            request: tonic::Request<super::UpdateSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateSecretResponse>,
-            tonic::Status,
-        >;
+            request: Request<UpdateSecretRequest>,
+        ) -> Result<Response<UpdateSecretResponse>, Status>;
         async fn remove_secret(
             &self,
-            request: tonic::Request<super::RemoveSecretRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveSecretResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveSecretRequest>,
+        ) -> Result<Response<RemoveSecretResponse>, Status>;
         async fn create_config(
             &self,
-            request: tonic::Request<super::CreateConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateConfigResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateConfigRequest>,
+        ) -> Result<Response<CreateConfigResponse>, Status>;
         async fn list_configs(
             &self,
-            request: tonic::Request<super::ListConfigsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListConfigsResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListConfigsRequest>,
+        ) -> Result<Response<ListConfigsResponse>, Status>;
         async fn get_config(
             &self,
-            request: tonic::Request<super::GetConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetConfigResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetConfigRequest>,
+        ) -> Result<Response<GetConfigResponse>, Status>;
         async fn update_config(
             &self,
-            request: tonic::Request<super::UpdateConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateConfigResponse>,
-            tonic::Status,
-        >;
+            request: Request<UpdateConfigRequest>,
+        ) -> Result<Response<UpdateConfigResponse>, Status>;
         async fn remove_config(
             &self,
-            request: tonic::Request<super::RemoveConfigRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveConfigResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveConfigRequest>,
+        ) -> Result<Response<RemoveConfigResponse>, Status>;
         async fn create_network(
             &self,
-            request: tonic::Request<super::CreateNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateNetworkRequest>,
+        ) -> Result<Response<CreateNetworkResponse>, Status>;
         async fn list_networks(
             &self,
-            request: tonic::Request<super::ListNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNetworksResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListNetworksRequest>,
+        ) -> Result<Response<ListNetworksResponse>, Status>;
         async fn get_network(
             &self,
-            request: tonic::Request<super::GetNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetNetworkRequest>,
+        ) -> Result<Response<GetNetworkResponse>, Status>;
         async fn remove_network(
             &self,
-            request: tonic::Request<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveNetworkRequest>,
+        ) -> Result<Response<RemoveNetworkResponse>, Status>;
         /// Removes all networks without services and tasks.
         async fn prune_networks(
             &self,
-            request: tonic::Request<super::PruneNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneNetworksResponse>,
-            tonic::Status,
-        >;
+            request: Request<PruneNetworksRequest>,
+        ) -> Result<Response<PruneNetworksResponse>, Status>;
         /// Attaches a running task to an attachable network, until it is disconnected or ends.
         async fn connect_network(
             &self,
-            request: tonic::Request<super::ConnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConnectNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<ConnectNetworkRequest>,
+        ) -> Result<Response<ConnectNetworkResponse>, Status>;
         async fn disconnect_network(
             &self,
-            request: tonic::Request<super::DisconnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisconnectNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<DisconnectNetworkRequest>,
+        ) -> Result<Response<DisconnectNetworkResponse>, Status>;
         /// Compares the networks of every node with the store, and repairs differences.
         async fn verify_networks(
             &self,
-            request: tonic::Request<super::VerifyNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VerifyNetworksResponse>,
-            tonic::Status,
-        >;
+            request: Request<VerifyNetworksRequest>,
+        ) -> Result<Response<VerifyNetworksResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct ControlServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ControlServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type ControlServer = Server<dyn Control>;
+    impl ControlServer {
+        pub fn new(service: impl Control) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ControlServer<T>
-    where
-        T: Control,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Control {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.control.v1.Control/GetCluster" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetClusterSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::GetClusterRequest>
-                    for GetClusterSvc<T> {
-                        type Response = super::GetClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetClusterRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_cluster(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetClusterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_cluster, one)
                 }
                 "/swarm.control.v1.Control/UpdateCluster" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateClusterSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateClusterRequest>
-                    for UpdateClusterSvc<T> {
-                        type Response = super::UpdateClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateClusterRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_cluster(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateClusterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::update_cluster, one)
                 }
                 "/swarm.control.v1.Control/GetUnlockKey" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetUnlockKeySvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::GetUnlockKeyRequest>
-                    for GetUnlockKeySvc<T> {
-                        type Response = super::GetUnlockKeyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetUnlockKeyRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_unlock_key(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetUnlockKeySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_unlock_key, one)
                 }
                 "/swarm.control.v1.Control/RotateRoot" => {
-                    #[allow(non_camel_case_types)]
-                    struct RotateRootSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RotateRootRequest>
-                    for RotateRootSvc<T> {
-                        type Response = super::RotateRootResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RotateRootRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::rotate_root(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RotateRootSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::rotate_root, one)
                 }
                 "/swarm.control.v1.Control/RotateJoinToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct RotateJoinTokenSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RotateJoinTokenRequest>
-                    for RotateJoinTokenSvc<T> {
-                        type Response = super::RotateJoinTokenResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RotateJoinTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::rotate_join_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RotateJoinTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::rotate_join_token, one)
                 }
                 "/swarm.control.v1.Control/CreateJoinToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateJoinTokenSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateJoinTokenRequest>
-                    for CreateJoinTokenSvc<T> {
-                        type Response = super::CreateJoinTokenResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateJoinTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_join_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateJoinTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create_join_token, one)
                 }
                 "/swarm.control.v1.Control/ListJoinTokens" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListJoinTokensSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListJoinTokensRequest>
-                    for ListJoinTokensSvc<T> {
-                        type Response = super::ListJoinTokensResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListJoinTokensRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_join_tokens(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListJoinTokensSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_join_tokens, one)
                 }
                 "/swarm.control.v1.Control/RemoveJoinToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveJoinTokenSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveJoinTokenRequest>
-                    for RemoveJoinTokenSvc<T> {
-                        type Response = super::RemoveJoinTokenResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveJoinTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_join_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveJoinTokenSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_join_token, one)
                 }
                 "/swarm.control.v1.Control/CreateClient" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateClientSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateClientRequest>
-                    for CreateClientSvc<T> {
-                        type Response = super::CreateClientResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateClientRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_client(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateClientSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create_client, one)
                 }
                 "/swarm.control.v1.Control/ListClients" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListClientsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListClientsRequest>
-                    for ListClientsSvc<T> {
-                        type Response = super::ListClientsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListClientsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_clients(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListClientsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_clients, one)
                 }
                 "/swarm.control.v1.Control/RemoveClient" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveClientSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveClientRequest>
-                    for RemoveClientSvc<T> {
-                        type Response = super::RemoveClientResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveClientRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_client(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveClientSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_client, one)
                 }
                 "/swarm.control.v1.Control/ListNodes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNodesSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListNodesRequest>
-                    for ListNodesSvc<T> {
-                        type Response = super::ListNodesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNodesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_nodes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNodesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_nodes, one)
                 }
                 "/swarm.control.v1.Control/GetNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetNodeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::GetNodeRequest>
-                    for GetNodeSvc<T> {
-                        type Response = super::GetNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_node, one)
                 }
                 "/swarm.control.v1.Control/UpdateNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateNodeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateNodeRequest>
-                    for UpdateNodeSvc<T> {
-                        type Response = super::UpdateNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::update_node, one)
                 }
                 "/swarm.control.v1.Control/PlanNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct PlanNodeSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::PlanNodeRequest>
-                    for PlanNodeSvc<T> {
-                        type Response = super::PlanNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PlanNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::plan_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PlanNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::plan_node, one)
                 }
                 "/swarm.control.v1.Control/RemoveNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveNodeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveNodeRequest>
-                    for RemoveNodeSvc<T> {
-                        type Response = super::RemoveNodeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveNodeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_node, one)
                 }
                 "/swarm.control.v1.Control/AbandonVolumes" => {
-                    #[allow(non_camel_case_types)]
-                    struct AbandonVolumesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::AbandonVolumesRequest>
-                    for AbandonVolumesSvc<T> {
-                        type Response = super::AbandonVolumesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AbandonVolumesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::abandon_volumes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AbandonVolumesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::abandon_volumes, one)
                 }
                 "/swarm.control.v1.Control/MoveVolume" => {
-                    #[allow(non_camel_case_types)]
-                    struct MoveVolumeSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::MoveVolumeRequest>
-                    for MoveVolumeSvc<T> {
-                        type Response = super::MoveVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::MoveVolumeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::move_volume(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = MoveVolumeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::move_volume, one)
                 }
                 "/swarm.control.v1.Control/GetVolumeMove" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetVolumeMoveSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::GetVolumeMoveRequest>
-                    for GetVolumeMoveSvc<T> {
-                        type Response = super::GetVolumeMoveResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetVolumeMoveRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_volume_move(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetVolumeMoveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_volume_move, one)
                 }
                 "/swarm.control.v1.Control/ListNeededVolumes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNeededVolumesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListNeededVolumesRequest>
-                    for ListNeededVolumesSvc<T> {
-                        type Response = super::ListNeededVolumesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNeededVolumesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_needed_volumes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNeededVolumesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_needed_volumes, one)
                 }
                 "/swarm.control.v1.Control/CreateService" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateServiceRequest>
-                    for CreateServiceSvc<T> {
-                        type Response = super::CreateServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateServiceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_service(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateServiceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create_service, one)
                 }
                 "/swarm.control.v1.Control/ListServices" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListServicesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListServicesRequest>
-                    for ListServicesSvc<T> {
-                        type Response = super::ListServicesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListServicesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_services(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListServicesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_services, one)
                 }
                 "/swarm.control.v1.Control/GetService" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::GetServiceRequest>
-                    for GetServiceSvc<T> {
-                        type Response = super::GetServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetServiceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_service(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetServiceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_service, one)
                 }
                 "/swarm.control.v1.Control/UpdateService" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateServiceRequest>
-                    for UpdateServiceSvc<T> {
-                        type Response = super::UpdateServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateServiceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_service(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateServiceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::update_service, one)
                 }
                 "/swarm.control.v1.Control/RemoveService" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveServiceRequest>
-                    for RemoveServiceSvc<T> {
-                        type Response = super::RemoveServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveServiceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_service(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveServiceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_service, one)
                 }
                 "/swarm.control.v1.Control/RunJob" => {
-                    #[allow(non_camel_case_types)]
-                    struct RunJobSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RunJobRequest>
-                    for RunJobSvc<T> {
-                        type Response = super::RunJobResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RunJobRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::run_job(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RunJobSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::run_job, one)
                 }
                 "/swarm.control.v1.Control/Promote" => {
-                    #[allow(non_camel_case_types)]
-                    struct PromoteSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::PromoteRequest>
-                    for PromoteSvc<T> {
-                        type Response = super::PromoteResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PromoteRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::promote(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PromoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::promote, one)
                 }
                 "/swarm.control.v1.Control/Rebalance" => {
-                    #[allow(non_camel_case_types)]
-                    struct RebalanceSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::RebalanceRequest>
-                    for RebalanceSvc<T> {
-                        type Response = super::RebalanceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RebalanceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::rebalance(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RebalanceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::rebalance, one)
                 }
                 "/swarm.control.v1.Control/ListRoutes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListRoutesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListRoutesRequest>
-                    for ListRoutesSvc<T> {
-                        type Response = super::ListRoutesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRoutesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_routes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListRoutesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_routes, one)
                 }
                 "/swarm.control.v1.Control/RetryCertificate" => {
-                    #[allow(non_camel_case_types)]
-                    struct RetryCertificateSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RetryCertificateRequest>
-                    for RetryCertificateSvc<T> {
-                        type Response = super::RetryCertificateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RetryCertificateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::retry_certificate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RetryCertificateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::retry_certificate, one)
                 }
                 "/swarm.control.v1.Control/PlanService" => {
-                    #[allow(non_camel_case_types)]
-                    struct PlanServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::PlanServiceRequest>
-                    for PlanServiceSvc<T> {
-                        type Response = super::PlanServiceResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PlanServiceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::plan_service(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PlanServiceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::plan_service, one)
                 }
                 "/swarm.control.v1.Control/WatchService" => {
-                    #[allow(non_camel_case_types)]
-                    struct WatchServiceSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::ServerStreamingService<super::WatchServiceRequest>
-                    for WatchServiceSvc<T> {
-                        type Response = super::ServiceProgress;
-                        type ResponseStream = T::WatchServiceStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WatchServiceRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::watch_service(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WatchServiceSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::watch_service, many)
                 }
                 "/swarm.control.v1.Control/ServiceLogs" => {
-                    #[allow(non_camel_case_types)]
-                    struct ServiceLogsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::ServerStreamingService<super::ServiceLogsRequest>
-                    for ServiceLogsSvc<T> {
-                        type Response = super::ServiceLogsResponse;
-                        type ResponseStream = T::ServiceLogsStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ServiceLogsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::service_logs(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ServiceLogsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::service_logs, many)
                 }
                 "/swarm.control.v1.Control/DeployStack" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeployStackSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::DeployStackRequest>
-                    for DeployStackSvc<T> {
-                        type Response = super::DeployStackResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeployStackRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::deploy_stack(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeployStackSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::deploy_stack, one)
                 }
                 "/swarm.control.v1.Control/RollbackStack" => {
-                    #[allow(non_camel_case_types)]
-                    struct RollbackStackSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RollbackStackRequest>
-                    for RollbackStackSvc<T> {
-                        type Response = super::RollbackStackResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RollbackStackRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::rollback_stack(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RollbackStackSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::rollback_stack, one)
                 }
                 "/swarm.control.v1.Control/RemoveStack" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveStackSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveStackRequest>
-                    for RemoveStackSvc<T> {
-                        type Response = super::RemoveStackResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveStackRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_stack(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveStackSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_stack, one)
                 }
                 "/swarm.control.v1.Control/ListDeployments" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListDeploymentsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListDeploymentsRequest>
-                    for ListDeploymentsSvc<T> {
-                        type Response = super::ListDeploymentsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListDeploymentsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_deployments(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListDeploymentsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_deployments, one)
                 }
                 "/swarm.control.v1.Control/ListTasks" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListTasksSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::ListTasksRequest>
-                    for ListTasksSvc<T> {
-                        type Response = super::ListTasksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListTasksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_tasks(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListTasksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_tasks, one)
                 }
                 "/swarm.control.v1.Control/GetTask" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetTaskSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::GetTaskRequest>
-                    for GetTaskSvc<T> {
-                        type Response = super::GetTaskResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetTaskRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_task(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetTaskSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_task, one)
                 }
                 "/swarm.control.v1.Control/LoginRegistry" => {
-                    #[allow(non_camel_case_types)]
-                    struct LoginRegistrySvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::LoginRegistryRequest>
-                    for LoginRegistrySvc<T> {
-                        type Response = super::LoginRegistryResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LoginRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::login_registry(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LoginRegistrySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::login_registry, one)
                 }
                 "/swarm.control.v1.Control/LogoutRegistry" => {
-                    #[allow(non_camel_case_types)]
-                    struct LogoutRegistrySvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::LogoutRegistryRequest>
-                    for LogoutRegistrySvc<T> {
-                        type Response = super::LogoutRegistryResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LogoutRegistryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::logout_registry(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LogoutRegistrySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::logout_registry, one)
                 }
                 "/swarm.control.v1.Control/ListRegistries" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListRegistriesSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListRegistriesRequest>
-                    for ListRegistriesSvc<T> {
-                        type Response = super::ListRegistriesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRegistriesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_registries(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListRegistriesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_registries, one)
                 }
                 "/swarm.control.v1.Control/GetSealKey" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSealKeySvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::GetSealKeyRequest>
-                    for GetSealKeySvc<T> {
-                        type Response = super::GetSealKeyResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetSealKeyRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_seal_key(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSealKeySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_seal_key, one)
                 }
                 "/swarm.control.v1.Control/CreateSecret" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSecretSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateSecretRequest>
-                    for CreateSecretSvc<T> {
-                        type Response = super::CreateSecretResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateSecretRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_secret(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSecretSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create_secret, one)
                 }
                 "/swarm.control.v1.Control/ListSecrets" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSecretsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListSecretsRequest>
-                    for ListSecretsSvc<T> {
-                        type Response = super::ListSecretsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListSecretsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_secrets(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSecretsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_secrets, one)
                 }
                 "/swarm.control.v1.Control/GetSecret" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSecretSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::GetSecretRequest>
-                    for GetSecretSvc<T> {
-                        type Response = super::GetSecretResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetSecretRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_secret(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSecretSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_secret, one)
                 }
                 "/swarm.control.v1.Control/UpdateSecret" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateSecretSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateSecretRequest>
-                    for UpdateSecretSvc<T> {
-                        type Response = super::UpdateSecretResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateSecretRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_secret(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateSecretSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::update_secret, one)
                 }
                 "/swarm.control.v1.Control/RemoveSecret" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveSecretSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveSecretRequest>
-                    for RemoveSecretSvc<T> {
-                        type Response = super::RemoveSecretResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveSecretRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_secret(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveSecretSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_secret, one)
                 }
                 "/swarm.control.v1.Control/CreateConfig" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateConfigSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateConfigRequest>
-                    for CreateConfigSvc<T> {
-                        type Response = super::CreateConfigResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateConfigRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_config(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create_config, one)
                 }
                 "/swarm.control.v1.Control/ListConfigs" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListConfigsSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListConfigsRequest>
-                    for ListConfigsSvc<T> {
-                        type Response = super::ListConfigsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListConfigsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_configs(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListConfigsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_configs, one)
                 }
                 "/swarm.control.v1.Control/GetConfig" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetConfigSvc<T: Control>(pub Arc<T>);
-                    impl<T: Control> tonic::server::UnaryService<super::GetConfigRequest>
-                    for GetConfigSvc<T> {
-                        type Response = super::GetConfigResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetConfigRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_config(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_config, one)
                 }
                 "/swarm.control.v1.Control/UpdateConfig" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateConfigSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::UpdateConfigRequest>
-                    for UpdateConfigSvc<T> {
-                        type Response = super::UpdateConfigResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateConfigRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::update_config(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::update_config, one)
                 }
                 "/swarm.control.v1.Control/RemoveConfig" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveConfigSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveConfigRequest>
-                    for RemoveConfigSvc<T> {
-                        type Response = super::RemoveConfigResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveConfigRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_config(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveConfigSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_config, one)
                 }
                 "/swarm.control.v1.Control/CreateNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::CreateNetworkRequest>
-                    for CreateNetworkSvc<T> {
-                        type Response = super::CreateNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::create_network(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create_network, one)
                 }
                 "/swarm.control.v1.Control/ListNetworks" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNetworksSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ListNetworksRequest>
-                    for ListNetworksSvc<T> {
-                        type Response = super::ListNetworksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNetworksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::list_networks(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNetworksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_networks, one)
                 }
                 "/swarm.control.v1.Control/GetNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::GetNetworkRequest>
-                    for GetNetworkSvc<T> {
-                        type Response = super::GetNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::get_network(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_network, one)
                 }
                 "/swarm.control.v1.Control/RemoveNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::RemoveNetworkRequest>
-                    for RemoveNetworkSvc<T> {
-                        type Response = super::RemoveNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::remove_network(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_network, one)
                 }
                 "/swarm.control.v1.Control/PruneNetworks" => {
-                    #[allow(non_camel_case_types)]
-                    struct PruneNetworksSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::PruneNetworksRequest>
-                    for PruneNetworksSvc<T> {
-                        type Response = super::PruneNetworksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PruneNetworksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::prune_networks(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PruneNetworksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::prune_networks, one)
                 }
                 "/swarm.control.v1.Control/ConnectNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct ConnectNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::ConnectNetworkRequest>
-                    for ConnectNetworkSvc<T> {
-                        type Response = super::ConnectNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConnectNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::connect_network(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ConnectNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::connect_network, one)
                 }
                 "/swarm.control.v1.Control/DisconnectNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct DisconnectNetworkSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::DisconnectNetworkRequest>
-                    for DisconnectNetworkSvc<T> {
-                        type Response = super::DisconnectNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DisconnectNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::disconnect_network(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DisconnectNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::disconnect_network, one)
                 }
                 "/swarm.control.v1.Control/VerifyNetworks" => {
-                    #[allow(non_camel_case_types)]
-                    struct VerifyNetworksSvc<T: Control>(pub Arc<T>);
-                    impl<
-                        T: Control,
-                    > tonic::server::UnaryService<super::VerifyNetworksRequest>
-                    for VerifyNetworksSvc<T> {
-                        type Response = super::VerifyNetworksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::VerifyNetworksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Control>::verify_networks(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = VerifyNetworksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::verify_networks, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for ControlServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.control.v1.Control";
-    impl<T> tonic::server::NamedService for ControlServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -870,4020 +870,717 @@ pub struct RemovePluginRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemovePluginResponse {}
-/// Generated client implementations.
 pub mod daemon_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct DaemonClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl DaemonClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(DaemonClient);
+    impl DaemonClient {
+        pub fn get_status(&self, request: GetStatusRequest) -> Call<GetStatusResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/GetStatus",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> DaemonClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn init(&self, request: InitRequest) -> Call<InitResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/Init",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn join(&self, request: JoinRequest) -> Call<JoinResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/Join",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> DaemonClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            DaemonClient::new(InterceptedService::new(inner, interceptor))
+        pub fn leave(&self, request: LeaveRequest) -> Call<LeaveResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/Leave",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn unlock(&self, request: UnlockRequest) -> Call<UnlockResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/Unlock",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn force_new_cluster(
+            &self,
+            request: ForceNewClusterRequest,
+        ) -> Call<ForceNewClusterResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/ForceNewCluster",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
+        pub fn backup(&self, request: BackupRequest) -> Opening<BackupResponse> {
+            self.0
+                .open(
+                    "/swarm.daemon.v1.Daemon/Backup",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn restore(
+            &self,
+            requests: impl Stream<Item = RestoreRequest> + Send + 'static,
+        ) -> Call<RestoreResponse> {
+            self.0.call("/swarm.daemon.v1.Daemon/Restore", Requests::stream(requests))
         }
-        pub async fn get_status(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetStatusRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetStatusResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/GetStatus",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "GetStatus"));
-            self.inner.unary(req, path, codec).await
+        pub fn get_debug_info(
+            &self,
+            request: GetDebugInfoRequest,
+        ) -> Call<GetDebugInfoResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/GetDebugInfo",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn init(
-            &mut self,
-            request: impl tonic::IntoRequest<super::InitRequest>,
-        ) -> std::result::Result<tonic::Response<super::InitResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/Init",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "Init"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn join(
-            &mut self,
-            request: impl tonic::IntoRequest<super::JoinRequest>,
-        ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/Join",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "Join"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn leave(
-            &mut self,
-            request: impl tonic::IntoRequest<super::LeaveRequest>,
-        ) -> std::result::Result<tonic::Response<super::LeaveResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/Leave",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "Leave"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Unlocks the keys of a manager. Returns UNAUTHENTICATED for a wrong key, and FAILED_PRECONDITION
-        /// if the manager is not locked.
-        pub async fn unlock(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UnlockRequest>,
-        ) -> std::result::Result<tonic::Response<super::UnlockResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/Unlock",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "Unlock"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Makes this manager the only one, after the others were lost. Returns FAILED_PRECONDITION while
-        /// they have a quorum.
-        pub async fn force_new_cluster(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ForceNewClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ForceNewClusterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/ForceNewCluster",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "ForceNewCluster"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the state of the cluster, including all keys. The first message is a header, the
-        /// following ones contain the state in chunks.
-        pub async fn backup(
-            &mut self,
-            request: impl tonic::IntoRequest<super::BackupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::BackupResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/Backup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "Backup"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Creates a cluster from a backup, with this machine as its only manager. The first message
-        /// contains the options, the following ones the state in chunks.
-        pub async fn restore(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::RestoreRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestoreResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/Restore",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "Restore"));
-            self.inner.client_streaming(req, path, codec).await
-        }
-        pub async fn get_debug_info(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetDebugInfoRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetDebugInfoResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/GetDebugInfo",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "GetDebugInfo"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Changes the log filter until the daemon restarts.
-        pub async fn set_log_filter(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetLogFilterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetLogFilterResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Daemon/SetLogFilter",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Daemon", "SetLogFilter"));
-            self.inner.unary(req, path, codec).await
+        pub fn set_log_filter(
+            &self,
+            request: SetLogFilterRequest,
+        ) -> Call<SetLogFilterResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Daemon/SetLogFilter",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod daemon_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with DaemonServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Daemon";
     #[boxed::future]
-    pub trait Daemon: std::marker::Send + std::marker::Sync + 'static {
+    pub trait Daemon: Send + Sync + 'static {
         async fn get_status(
             &self,
-            request: tonic::Request<super::GetStatusRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetStatusResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetStatusRequest>,
+        ) -> Result<Response<GetStatusResponse>, Status>;
         async fn init(
             &self,
-            request: tonic::Request<super::InitRequest>,
-        ) -> std::result::Result<tonic::Response<super::InitResponse>, tonic::Status>;
+            request: Request<InitRequest>,
+        ) -> Result<Response<InitResponse>, Status>;
         async fn join(
             &self,
-            request: tonic::Request<super::JoinRequest>,
-        ) -> std::result::Result<tonic::Response<super::JoinResponse>, tonic::Status>;
+            request: Request<JoinRequest>,
+        ) -> Result<Response<JoinResponse>, Status>;
         async fn leave(
             &self,
-            request: tonic::Request<super::LeaveRequest>,
-        ) -> std::result::Result<tonic::Response<super::LeaveResponse>, tonic::Status>;
+            request: Request<LeaveRequest>,
+        ) -> Result<Response<LeaveResponse>, Status>;
         /// Unlocks the keys of a manager. Returns UNAUTHENTICATED for a wrong key, and FAILED_PRECONDITION
         /// if the manager is not locked.
         async fn unlock(
             &self,
-            request: tonic::Request<super::UnlockRequest>,
-        ) -> std::result::Result<tonic::Response<super::UnlockResponse>, tonic::Status>;
+            request: Request<UnlockRequest>,
+        ) -> Result<Response<UnlockResponse>, Status>;
         /// Makes this manager the only one, after the others were lost. Returns FAILED_PRECONDITION while
         /// they have a quorum.
         async fn force_new_cluster(
             &self,
-            request: tonic::Request<super::ForceNewClusterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ForceNewClusterResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the Backup method.
-        type BackupStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::BackupResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<ForceNewClusterRequest>,
+        ) -> Result<Response<ForceNewClusterResponse>, Status>;
         /// Returns the state of the cluster, including all keys. The first message is a header, the
         /// following ones contain the state in chunks.
         async fn backup(
             &self,
-            request: tonic::Request<super::BackupRequest>,
-        ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+            request: Request<BackupRequest>,
+        ) -> Result<Response<Responses<BackupResponse>>, Status>;
         /// Creates a cluster from a backup, with this machine as its only manager. The first message
         /// contains the options, the following ones the state in chunks.
         async fn restore(
             &self,
-            request: tonic::Request<tonic::Streaming<super::RestoreRequest>>,
-        ) -> std::result::Result<tonic::Response<super::RestoreResponse>, tonic::Status>;
+            request: Request<Streaming<RestoreRequest>>,
+        ) -> Result<Response<RestoreResponse>, Status>;
         async fn get_debug_info(
             &self,
-            request: tonic::Request<super::GetDebugInfoRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetDebugInfoResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetDebugInfoRequest>,
+        ) -> Result<Response<GetDebugInfoResponse>, Status>;
         /// Changes the log filter until the daemon restarts.
         async fn set_log_filter(
             &self,
-            request: tonic::Request<super::SetLogFilterRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetLogFilterResponse>,
-            tonic::Status,
-        >;
+            request: Request<SetLogFilterRequest>,
+        ) -> Result<Response<SetLogFilterResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct DaemonServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> DaemonServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type DaemonServer = Server<dyn Daemon>;
+    impl DaemonServer {
+        pub fn new(service: impl Daemon) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for DaemonServer<T>
-    where
-        T: Daemon,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Daemon {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.daemon.v1.Daemon/GetStatus" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetStatusSvc<T: Daemon>(pub Arc<T>);
-                    impl<T: Daemon> tonic::server::UnaryService<super::GetStatusRequest>
-                    for GetStatusSvc<T> {
-                        type Response = super::GetStatusResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetStatusRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::get_status(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetStatusSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_status, one)
                 }
-                "/swarm.daemon.v1.Daemon/Init" => {
-                    #[allow(non_camel_case_types)]
-                    struct InitSvc<T: Daemon>(pub Arc<T>);
-                    impl<T: Daemon> tonic::server::UnaryService<super::InitRequest>
-                    for InitSvc<T> {
-                        type Response = super::InitResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InitRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::init(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Daemon/Join" => {
-                    #[allow(non_camel_case_types)]
-                    struct JoinSvc<T: Daemon>(pub Arc<T>);
-                    impl<T: Daemon> tonic::server::UnaryService<super::JoinRequest>
-                    for JoinSvc<T> {
-                        type Response = super::JoinResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::JoinRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::join(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = JoinSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Daemon/Leave" => {
-                    #[allow(non_camel_case_types)]
-                    struct LeaveSvc<T: Daemon>(pub Arc<T>);
-                    impl<T: Daemon> tonic::server::UnaryService<super::LeaveRequest>
-                    for LeaveSvc<T> {
-                        type Response = super::LeaveResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LeaveRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::leave(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LeaveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Daemon/Unlock" => {
-                    #[allow(non_camel_case_types)]
-                    struct UnlockSvc<T: Daemon>(pub Arc<T>);
-                    impl<T: Daemon> tonic::server::UnaryService<super::UnlockRequest>
-                    for UnlockSvc<T> {
-                        type Response = super::UnlockResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UnlockRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::unlock(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UnlockSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.daemon.v1.Daemon/Init" => call.single(self, Self::init, one),
+                "/swarm.daemon.v1.Daemon/Join" => call.single(self, Self::join, one),
+                "/swarm.daemon.v1.Daemon/Leave" => call.single(self, Self::leave, one),
+                "/swarm.daemon.v1.Daemon/Unlock" => call.single(self, Self::unlock, one),
                 "/swarm.daemon.v1.Daemon/ForceNewCluster" => {
-                    #[allow(non_camel_case_types)]
-                    struct ForceNewClusterSvc<T: Daemon>(pub Arc<T>);
-                    impl<
-                        T: Daemon,
-                    > tonic::server::UnaryService<super::ForceNewClusterRequest>
-                    for ForceNewClusterSvc<T> {
-                        type Response = super::ForceNewClusterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ForceNewClusterRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::force_new_cluster(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ForceNewClusterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::force_new_cluster, one)
                 }
-                "/swarm.daemon.v1.Daemon/Backup" => {
-                    #[allow(non_camel_case_types)]
-                    struct BackupSvc<T: Daemon>(pub Arc<T>);
-                    impl<
-                        T: Daemon,
-                    > tonic::server::ServerStreamingService<super::BackupRequest>
-                    for BackupSvc<T> {
-                        type Response = super::BackupResponse;
-                        type ResponseStream = T::BackupStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::BackupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::backup(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.daemon.v1.Daemon/Backup" => call.single(self, Self::backup, many),
                 "/swarm.daemon.v1.Daemon/Restore" => {
-                    #[allow(non_camel_case_types)]
-                    struct RestoreSvc<T: Daemon>(pub Arc<T>);
-                    impl<
-                        T: Daemon,
-                    > tonic::server::ClientStreamingService<super::RestoreRequest>
-                    for RestoreSvc<T> {
-                        type Response = super::RestoreResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::RestoreRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::restore(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::restore, one)
                 }
                 "/swarm.daemon.v1.Daemon/GetDebugInfo" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetDebugInfoSvc<T: Daemon>(pub Arc<T>);
-                    impl<
-                        T: Daemon,
-                    > tonic::server::UnaryService<super::GetDebugInfoRequest>
-                    for GetDebugInfoSvc<T> {
-                        type Response = super::GetDebugInfoResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetDebugInfoRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::get_debug_info(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetDebugInfoSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_debug_info, one)
                 }
                 "/swarm.daemon.v1.Daemon/SetLogFilter" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetLogFilterSvc<T: Daemon>(pub Arc<T>);
-                    impl<
-                        T: Daemon,
-                    > tonic::server::UnaryService<super::SetLogFilterRequest>
-                    for SetLogFilterSvc<T> {
-                        type Response = super::SetLogFilterResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetLogFilterRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Daemon>::set_log_filter(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetLogFilterSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::set_log_filter, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for DaemonServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Daemon";
-    impl<T> tonic::server::NamedService for DaemonServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Generated client implementations.
 pub mod images_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct ImagesClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ImagesClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(ImagesClient);
+    impl ImagesClient {
+        pub fn load(
+            &self,
+            requests: impl Stream<Item = LoadRequest> + Send + 'static,
+        ) -> Call<LoadResponse> {
+            self.0.call("/swarm.daemon.v1.Images/Load", Requests::stream(requests))
         }
-    }
-    impl<T> ImagesClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn import(
+            &self,
+            requests: impl Stream<Item = ImportRequest> + Send + 'static,
+        ) -> Call<ImportResponse> {
+            self.0.call("/swarm.daemon.v1.Images/Import", Requests::stream(requests))
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn list(&self, request: ListImagesRequest) -> Call<ListImagesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/List",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ImagesClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ImagesClient::new(InterceptedService::new(inner, interceptor))
+        pub fn inspect(
+            &self,
+            request: InspectImageRequest,
+        ) -> Call<InspectImageResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/Inspect",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn remove(&self, request: RemoveImageRequest) -> Call<RemoveImageResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/Remove",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn pull(&self, request: PullRequest) -> Opening<PullResponse> {
+            self.0
+                .open(
+                    "/swarm.daemon.v1.Images/Pull",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
+        pub fn push(&self, request: PushRequest) -> Opening<PushResponse> {
+            self.0
+                .open(
+                    "/swarm.daemon.v1.Images/Push",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn tag(&self, request: TagImageRequest) -> Call<TagImageResponse> {
+            self.0
+                .call("/swarm.daemon.v1.Images/Tag", Requests::single(Box::new(request)))
         }
-        /// The first message contains only the format, the following ones the archive in chunks.
-        pub async fn load(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::LoadRequest>,
-        ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Load",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Load"));
-            self.inner.client_streaming(req, path, codec).await
+        pub fn save(&self, request: SaveRequest) -> Opening<SaveResponse> {
+            self.0
+                .open(
+                    "/swarm.daemon.v1.Images/Save",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn import(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::ImportRequest>,
-        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Import",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Import"));
-            self.inner.client_streaming(req, path, codec).await
+        pub fn get_history(
+            &self,
+            request: GetHistoryRequest,
+        ) -> Call<GetHistoryResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/GetHistory",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListImagesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListImagesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "List"));
-            self.inner.unary(req, path, codec).await
+        pub fn prune(&self, request: PruneImagesRequest) -> Call<PruneImagesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/Prune",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn inspect(
-            &mut self,
-            request: impl tonic::IntoRequest<super::InspectImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectImageResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Inspect",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Inspect"));
-            self.inner.unary(req, path, codec).await
+        pub fn login(&self, request: LoginRequest) -> Call<LoginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/Login",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn remove(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveImageResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Remove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Remove"));
-            self.inner.unary(req, path, codec).await
+        pub fn list_tags(&self, request: ListTagsRequest) -> Call<ListTagsResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/ListTags",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn pull(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PullRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::PullResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Pull",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Pull"));
-            self.inner.server_streaming(req, path, codec).await
+        pub fn add_signature(
+            &self,
+            request: AddSignatureRequest,
+        ) -> Call<AddSignatureResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/AddSignature",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn push(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PushRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::PushResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Push",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Push"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        pub async fn tag(
-            &mut self,
-            request: impl tonic::IntoRequest<super::TagImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::TagImageResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Tag",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Tag"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a `docker save` archive in chunks, which is also an OCI layout.
-        pub async fn save(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SaveRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::SaveResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Save",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Save"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        pub async fn get_history(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetHistoryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetHistoryResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/GetHistory",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "GetHistory"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes images that no task uses.
-        pub async fn prune(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PruneImagesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneImagesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Prune",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Prune"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Checks credentials with the settings of this daemon for the registry.
-        pub async fn login(
-            &mut self,
-            request: impl tonic::IntoRequest<super::LoginRequest>,
-        ) -> std::result::Result<tonic::Response<super::LoginResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Login",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Login"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list_tags(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListTagsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTagsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/ListTags",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "ListTags"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Stores a signature with an image of this node. Clients sign themselves, and keep their private keys.
-        pub async fn add_signature(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AddSignatureRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AddSignatureResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/AddSignature",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "AddSignature"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Fails unless an image has a signature of one of the keys.
-        pub async fn verify(
-            &mut self,
-            request: impl tonic::IntoRequest<super::VerifyImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VerifyImageResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Images/Verify",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Verify"));
-            self.inner.unary(req, path, codec).await
+        pub fn verify(&self, request: VerifyImageRequest) -> Call<VerifyImageResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Images/Verify",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod images_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Images";
     #[boxed::future]
-    pub trait Images: std::marker::Send + std::marker::Sync + 'static {
+    pub trait Images: Send + Sync + 'static {
         /// The first message contains only the format, the following ones the archive in chunks.
         async fn load(
             &self,
-            request: tonic::Request<tonic::Streaming<super::LoadRequest>>,
-        ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status>;
+            request: Request<Streaming<LoadRequest>>,
+        ) -> Result<Response<LoadResponse>, Status>;
         async fn import(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ImportRequest>>,
-        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>;
+            request: Request<Streaming<ImportRequest>>,
+        ) -> Result<Response<ImportResponse>, Status>;
         async fn list(
             &self,
-            request: tonic::Request<super::ListImagesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListImagesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListImagesRequest>,
+        ) -> Result<Response<ListImagesResponse>, Status>;
         async fn inspect(
             &self,
-            request: tonic::Request<super::InspectImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectImageResponse>,
-            tonic::Status,
-        >;
+            request: Request<InspectImageRequest>,
+        ) -> Result<Response<InspectImageResponse>, Status>;
         async fn remove(
             &self,
-            request: tonic::Request<super::RemoveImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveImageResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the Pull method.
-        type PullStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::PullResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<RemoveImageRequest>,
+        ) -> Result<Response<RemoveImageResponse>, Status>;
         async fn pull(
             &self,
-            request: tonic::Request<super::PullRequest>,
-        ) -> std::result::Result<tonic::Response<Self::PullStream>, tonic::Status>;
-        /// Server streaming response type for the Push method.
-        type PushStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::PushResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<PullRequest>,
+        ) -> Result<Response<Responses<PullResponse>>, Status>;
         async fn push(
             &self,
-            request: tonic::Request<super::PushRequest>,
-        ) -> std::result::Result<tonic::Response<Self::PushStream>, tonic::Status>;
+            request: Request<PushRequest>,
+        ) -> Result<Response<Responses<PushResponse>>, Status>;
         async fn tag(
             &self,
-            request: tonic::Request<super::TagImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::TagImageResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the Save method.
-        type SaveStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::SaveResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<TagImageRequest>,
+        ) -> Result<Response<TagImageResponse>, Status>;
         /// Returns a `docker save` archive in chunks, which is also an OCI layout.
         async fn save(
             &self,
-            request: tonic::Request<super::SaveRequest>,
-        ) -> std::result::Result<tonic::Response<Self::SaveStream>, tonic::Status>;
+            request: Request<SaveRequest>,
+        ) -> Result<Response<Responses<SaveResponse>>, Status>;
         async fn get_history(
             &self,
-            request: tonic::Request<super::GetHistoryRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetHistoryResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetHistoryRequest>,
+        ) -> Result<Response<GetHistoryResponse>, Status>;
         /// Removes images that no task uses.
         async fn prune(
             &self,
-            request: tonic::Request<super::PruneImagesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneImagesResponse>,
-            tonic::Status,
-        >;
+            request: Request<PruneImagesRequest>,
+        ) -> Result<Response<PruneImagesResponse>, Status>;
         /// Checks credentials with the settings of this daemon for the registry.
         async fn login(
             &self,
-            request: tonic::Request<super::LoginRequest>,
-        ) -> std::result::Result<tonic::Response<super::LoginResponse>, tonic::Status>;
+            request: Request<LoginRequest>,
+        ) -> Result<Response<LoginResponse>, Status>;
         async fn list_tags(
             &self,
-            request: tonic::Request<super::ListTagsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListTagsResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListTagsRequest>,
+        ) -> Result<Response<ListTagsResponse>, Status>;
         /// Stores a signature with an image of this node. Clients sign themselves, and keep their private keys.
         async fn add_signature(
             &self,
-            request: tonic::Request<super::AddSignatureRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AddSignatureResponse>,
-            tonic::Status,
-        >;
+            request: Request<AddSignatureRequest>,
+        ) -> Result<Response<AddSignatureResponse>, Status>;
         /// Fails unless an image has a signature of one of the keys.
         async fn verify(
             &self,
-            request: tonic::Request<super::VerifyImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::VerifyImageResponse>,
-            tonic::Status,
-        >;
+            request: Request<VerifyImageRequest>,
+        ) -> Result<Response<VerifyImageResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct ImagesServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ImagesServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type ImagesServer = Server<dyn Images>;
+    impl ImagesServer {
+        pub fn new(service: impl Images) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ImagesServer<T>
-    where
-        T: Images,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/swarm.daemon.v1.Images/Load" => {
-                    #[allow(non_camel_case_types)]
-                    struct LoadSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::ClientStreamingService<super::LoadRequest>
-                    for LoadSvc<T> {
-                        type Response = super::LoadResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::LoadRequest>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::load(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LoadSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/Import" => {
-                    #[allow(non_camel_case_types)]
-                    struct ImportSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::ClientStreamingService<super::ImportRequest>
-                    for ImportSvc<T> {
-                        type Response = super::ImportResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ImportRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::import(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ImportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::ListImagesRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListImagesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListImagesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+    impl Service for dyn Images {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
+                "/swarm.daemon.v1.Images/Load" => call.stream(self, Self::load, one),
+                "/swarm.daemon.v1.Images/Import" => call.stream(self, Self::import, one),
+                "/swarm.daemon.v1.Images/List" => call.single(self, Self::list, one),
                 "/swarm.daemon.v1.Images/Inspect" => {
-                    #[allow(non_camel_case_types)]
-                    struct InspectSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::InspectImageRequest>
-                    for InspectSvc<T> {
-                        type Response = super::InspectImageResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InspectImageRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::inspect(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InspectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::inspect, one)
                 }
-                "/swarm.daemon.v1.Images/Remove" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::RemoveImageRequest>
-                    for RemoveSvc<T> {
-                        type Response = super::RemoveImageResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveImageRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::remove(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/Pull" => {
-                    #[allow(non_camel_case_types)]
-                    struct PullSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::ServerStreamingService<super::PullRequest>
-                    for PullSvc<T> {
-                        type Response = super::PullResponse;
-                        type ResponseStream = T::PullStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PullRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::pull(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PullSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/Push" => {
-                    #[allow(non_camel_case_types)]
-                    struct PushSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::ServerStreamingService<super::PushRequest>
-                    for PushSvc<T> {
-                        type Response = super::PushResponse;
-                        type ResponseStream = T::PushStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PushRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::push(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PushSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/Tag" => {
-                    #[allow(non_camel_case_types)]
-                    struct TagSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::TagImageRequest>
-                    for TagSvc<T> {
-                        type Response = super::TagImageResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TagImageRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::tag(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = TagSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/Save" => {
-                    #[allow(non_camel_case_types)]
-                    struct SaveSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::ServerStreamingService<super::SaveRequest>
-                    for SaveSvc<T> {
-                        type Response = super::SaveResponse;
-                        type ResponseStream = T::SaveStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SaveRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::save(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SaveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.daemon.v1.Images/Remove" => call.single(self, Self::remove, one),
+                "/swarm.daemon.v1.Images/Pull" => call.single(self, Self::pull, many),
+                "/swarm.daemon.v1.Images/Push" => call.single(self, Self::push, many),
+                "/swarm.daemon.v1.Images/Tag" => call.single(self, Self::tag, one),
+                "/swarm.daemon.v1.Images/Save" => call.single(self, Self::save, many),
                 "/swarm.daemon.v1.Images/GetHistory" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetHistorySvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::GetHistoryRequest>
-                    for GetHistorySvc<T> {
-                        type Response = super::GetHistoryResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetHistoryRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::get_history(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetHistorySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_history, one)
                 }
-                "/swarm.daemon.v1.Images/Prune" => {
-                    #[allow(non_camel_case_types)]
-                    struct PruneSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::PruneImagesRequest>
-                    for PruneSvc<T> {
-                        type Response = super::PruneImagesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PruneImagesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::prune(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PruneSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Images/Login" => {
-                    #[allow(non_camel_case_types)]
-                    struct LoginSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::LoginRequest>
-                    for LoginSvc<T> {
-                        type Response = super::LoginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LoginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::login(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LoginSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.daemon.v1.Images/Prune" => call.single(self, Self::prune, one),
+                "/swarm.daemon.v1.Images/Login" => call.single(self, Self::login, one),
                 "/swarm.daemon.v1.Images/ListTags" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListTagsSvc<T: Images>(pub Arc<T>);
-                    impl<T: Images> tonic::server::UnaryService<super::ListTagsRequest>
-                    for ListTagsSvc<T> {
-                        type Response = super::ListTagsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListTagsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::list_tags(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListTagsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list_tags, one)
                 }
                 "/swarm.daemon.v1.Images/AddSignature" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddSignatureSvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::AddSignatureRequest>
-                    for AddSignatureSvc<T> {
-                        type Response = super::AddSignatureResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddSignatureRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::add_signature(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddSignatureSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::add_signature, one)
                 }
-                "/swarm.daemon.v1.Images/Verify" => {
-                    #[allow(non_camel_case_types)]
-                    struct VerifySvc<T: Images>(pub Arc<T>);
-                    impl<
-                        T: Images,
-                    > tonic::server::UnaryService<super::VerifyImageRequest>
-                    for VerifySvc<T> {
-                        type Response = super::VerifyImageResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::VerifyImageRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Images>::verify(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = VerifySvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                "/swarm.daemon.v1.Images/Verify" => call.single(self, Self::verify, one),
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for ImagesServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Images";
-    impl<T> tonic::server::NamedService for ImagesServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Generated client implementations.
 pub mod volumes_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Volumes of this node.
-    #[derive(Debug, Clone)]
-    pub struct VolumesClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl VolumesClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(VolumesClient);
+    impl VolumesClient {
+        pub fn create(
+            &self,
+            request: CreateVolumeRequest,
+        ) -> Call<CreateVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/Create",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> VolumesClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn list(&self, request: ListVolumesRequest) -> Call<ListVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/List",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn inspect(
+            &self,
+            request: InspectVolumeRequest,
+        ) -> Call<InspectVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/Inspect",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> VolumesClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            VolumesClient::new(InterceptedService::new(inner, interceptor))
+        pub fn update(
+            &self,
+            request: UpdateVolumeRequest,
+        ) -> Call<UpdateVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/Update",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn remove(
+            &self,
+            request: RemoveVolumeRequest,
+        ) -> Call<RemoveVolumeResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/Remove",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn prune(&self, request: PruneVolumesRequest) -> Call<PruneVolumesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Volumes/Prune",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
+        pub fn export(
+            &self,
+            request: ExportVolumeRequest,
+        ) -> Opening<ExportVolumeResponse> {
+            self.0
+                .open(
+                    "/swarm.daemon.v1.Volumes/Export",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns the existing volume if there is one with the same name and driver.
-        pub async fn create(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Create",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Create"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListVolumesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn inspect(
-            &mut self,
-            request: impl tonic::IntoRequest<super::InspectVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Inspect",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Inspect"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn update(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Update",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Update"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Remove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Remove"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes volumes that no task uses.
-        pub async fn prune(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PruneVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneVolumesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Prune",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Prune"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns a tar archive of the files of a volume in chunks.
-        pub async fn export(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ExportVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExportVolumeResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Export",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Export"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-        /// Creates a volume from a tar archive, completely or not at all.
-        pub async fn import(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<
-                Message = super::ImportVolumeRequest,
-            >,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportVolumeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Volumes/Import",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Volumes", "Import"));
-            self.inner.client_streaming(req, path, codec).await
+        pub fn import(
+            &self,
+            requests: impl Stream<Item = ImportVolumeRequest> + Send + 'static,
+        ) -> Call<ImportVolumeResponse> {
+            self.0.call("/swarm.daemon.v1.Volumes/Import", Requests::stream(requests))
         }
     }
 }
-/// Generated server implementations.
 pub mod volumes_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with VolumesServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Volumes";
+    /// Volumes of this node.
     #[boxed::future]
-    pub trait Volumes: std::marker::Send + std::marker::Sync + 'static {
+    pub trait Volumes: Send + Sync + 'static {
         /// Returns the existing volume if there is one with the same name and driver.
         async fn create(
             &self,
-            request: tonic::Request<super::CreateVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateVolumeResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateVolumeRequest>,
+        ) -> Result<Response<CreateVolumeResponse>, Status>;
         async fn list(
             &self,
-            request: tonic::Request<super::ListVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListVolumesResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListVolumesRequest>,
+        ) -> Result<Response<ListVolumesResponse>, Status>;
         async fn inspect(
             &self,
-            request: tonic::Request<super::InspectVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectVolumeResponse>,
-            tonic::Status,
-        >;
+            request: Request<InspectVolumeRequest>,
+        ) -> Result<Response<InspectVolumeResponse>, Status>;
         async fn update(
             &self,
-            request: tonic::Request<super::UpdateVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateVolumeResponse>,
-            tonic::Status,
-        >;
+            request: Request<UpdateVolumeRequest>,
+        ) -> Result<Response<UpdateVolumeResponse>, Status>;
         async fn remove(
             &self,
-            request: tonic::Request<super::RemoveVolumeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveVolumeResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveVolumeRequest>,
+        ) -> Result<Response<RemoveVolumeResponse>, Status>;
         /// Removes volumes that no task uses.
         async fn prune(
             &self,
-            request: tonic::Request<super::PruneVolumesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneVolumesResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the Export method.
-        type ExportStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExportVolumeResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<PruneVolumesRequest>,
+        ) -> Result<Response<PruneVolumesResponse>, Status>;
         /// Returns a tar archive of the files of a volume in chunks.
         async fn export(
             &self,
-            request: tonic::Request<super::ExportVolumeRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ExportStream>, tonic::Status>;
+            request: Request<ExportVolumeRequest>,
+        ) -> Result<Response<Responses<ExportVolumeResponse>>, Status>;
         /// Creates a volume from a tar archive, completely or not at all.
         async fn import(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ImportVolumeRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportVolumeResponse>,
-            tonic::Status,
-        >;
+            request: Request<Streaming<ImportVolumeRequest>>,
+        ) -> Result<Response<ImportVolumeResponse>, Status>;
     }
-    /// Volumes of this node.
-    #[derive(Debug)]
-    pub struct VolumesServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> VolumesServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type VolumesServer = Server<dyn Volumes>;
+    impl VolumesServer {
+        pub fn new(service: impl Volumes) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for VolumesServer<T>
-    where
-        T: Volumes,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/swarm.daemon.v1.Volumes/Create" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::UnaryService<super::CreateVolumeRequest>
-                    for CreateSvc<T> {
-                        type Response = super::CreateVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateVolumeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::create(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::UnaryService<super::ListVolumesRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListVolumesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListVolumesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/Inspect" => {
-                    #[allow(non_camel_case_types)]
-                    struct InspectSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::UnaryService<super::InspectVolumeRequest>
-                    for InspectSvc<T> {
-                        type Response = super::InspectVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InspectVolumeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::inspect(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InspectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/Update" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::UnaryService<super::UpdateVolumeRequest>
-                    for UpdateSvc<T> {
-                        type Response = super::UpdateVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateVolumeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::update(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/Remove" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::UnaryService<super::RemoveVolumeRequest>
-                    for RemoveSvc<T> {
-                        type Response = super::RemoveVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveVolumeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::remove(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/Prune" => {
-                    #[allow(non_camel_case_types)]
-                    struct PruneSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::UnaryService<super::PruneVolumesRequest>
-                    for PruneSvc<T> {
-                        type Response = super::PruneVolumesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PruneVolumesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::prune(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PruneSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/Export" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExportSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::ServerStreamingService<super::ExportVolumeRequest>
-                    for ExportSvc<T> {
-                        type Response = super::ExportVolumeResponse;
-                        type ResponseStream = T::ExportStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ExportVolumeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::export(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Volumes/Import" => {
-                    #[allow(non_camel_case_types)]
-                    struct ImportSvc<T: Volumes>(pub Arc<T>);
-                    impl<
-                        T: Volumes,
-                    > tonic::server::ClientStreamingService<super::ImportVolumeRequest>
-                    for ImportSvc<T> {
-                        type Response = super::ImportVolumeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ImportVolumeRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Volumes>::import(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ImportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for VolumesServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Volumes";
-    impl<T> tonic::server::NamedService for VolumesServer<T> {
+    impl Service for dyn Volumes {
         const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
+                "/swarm.daemon.v1.Volumes/Create" => call.single(self, Self::create, one),
+                "/swarm.daemon.v1.Volumes/List" => call.single(self, Self::list, one),
+                "/swarm.daemon.v1.Volumes/Inspect" => {
+                    call.single(self, Self::inspect, one)
+                }
+                "/swarm.daemon.v1.Volumes/Update" => call.single(self, Self::update, one),
+                "/swarm.daemon.v1.Volumes/Remove" => call.single(self, Self::remove, one),
+                "/swarm.daemon.v1.Volumes/Prune" => call.single(self, Self::prune, one),
+                "/swarm.daemon.v1.Volumes/Export" => {
+                    call.single(self, Self::export, many)
+                }
+                "/swarm.daemon.v1.Volumes/Import" => call.stream(self, Self::import, one),
+                _ => Incoming::unimplemented(),
+            }
+        }
     }
 }
-/// Generated client implementations.
 pub mod plugins_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// The managed volume plugins of a node. A `name` is the name of a plugin, its ID, or a unique prefix of that.
-    #[derive(Debug, Clone)]
-    pub struct PluginsClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl PluginsClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(PluginsClient);
+    impl PluginsClient {
+        pub fn get_privileges(
+            &self,
+            request: GetPluginPrivilegesRequest,
+        ) -> Call<GetPluginPrivilegesResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/GetPrivileges",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> PluginsClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn install(
+            &self,
+            request: InstallPluginRequest,
+        ) -> Call<InstallPluginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/Install",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn list(&self, request: ListPluginsRequest) -> Call<ListPluginsResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/List",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> PluginsClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            PluginsClient::new(InterceptedService::new(inner, interceptor))
+        pub fn inspect(
+            &self,
+            request: InspectPluginRequest,
+        ) -> Call<InspectPluginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/Inspect",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn enable(
+            &self,
+            request: EnablePluginRequest,
+        ) -> Call<EnablePluginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/Enable",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn disable(
+            &self,
+            request: DisablePluginRequest,
+        ) -> Call<DisablePluginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/Disable",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
+        pub fn set(&self, request: SetPluginRequest) -> Call<SetPluginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/Set",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns what a plugin in a registry may do on the node, without installing it.
-        pub async fn get_privileges(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetPluginPrivilegesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetPluginPrivilegesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/GetPrivileges",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "GetPrivileges"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Downloads a plugin, which is disabled afterwards.
-        pub async fn install(
-            &mut self,
-            request: impl tonic::IntoRequest<super::InstallPluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InstallPluginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/Install",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "Install"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListPluginsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListPluginsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn inspect(
-            &mut self,
-            request: impl tonic::IntoRequest<super::InspectPluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectPluginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/Inspect",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "Inspect"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns when the plugin accepts requests.
-        pub async fn enable(
-            &mut self,
-            request: impl tonic::IntoRequest<super::EnablePluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EnablePluginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/Enable",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "Enable"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn disable(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DisablePluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisablePluginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/Disable",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "Disable"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn set(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetPluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetPluginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/Set",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "Set"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemovePluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemovePluginResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.daemon.v1.Plugins/Remove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.daemon.v1.Plugins", "Remove"));
-            self.inner.unary(req, path, codec).await
+        pub fn remove(
+            &self,
+            request: RemovePluginRequest,
+        ) -> Call<RemovePluginResponse> {
+            self.0
+                .call(
+                    "/swarm.daemon.v1.Plugins/Remove",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod plugins_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with PluginsServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Plugins";
+    /// The managed volume plugins of a node. A `name` is the name of a plugin, its ID, or a unique prefix of that.
     #[boxed::future]
-    pub trait Plugins: std::marker::Send + std::marker::Sync + 'static {
+    pub trait Plugins: Send + Sync + 'static {
         /// Returns what a plugin in a registry may do on the node, without installing it.
         async fn get_privileges(
             &self,
-            request: tonic::Request<super::GetPluginPrivilegesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetPluginPrivilegesResponse>,
-            tonic::Status,
-        >;
+            request: Request<GetPluginPrivilegesRequest>,
+        ) -> Result<Response<GetPluginPrivilegesResponse>, Status>;
         /// Downloads a plugin, which is disabled afterwards.
         async fn install(
             &self,
-            request: tonic::Request<super::InstallPluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InstallPluginResponse>,
-            tonic::Status,
-        >;
+            request: Request<InstallPluginRequest>,
+        ) -> Result<Response<InstallPluginResponse>, Status>;
         async fn list(
             &self,
-            request: tonic::Request<super::ListPluginsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListPluginsResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListPluginsRequest>,
+        ) -> Result<Response<ListPluginsResponse>, Status>;
         async fn inspect(
             &self,
-            request: tonic::Request<super::InspectPluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::InspectPluginResponse>,
-            tonic::Status,
-        >;
+            request: Request<InspectPluginRequest>,
+        ) -> Result<Response<InspectPluginResponse>, Status>;
         /// Returns when the plugin accepts requests.
         async fn enable(
             &self,
-            request: tonic::Request<super::EnablePluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EnablePluginResponse>,
-            tonic::Status,
-        >;
+            request: Request<EnablePluginRequest>,
+        ) -> Result<Response<EnablePluginResponse>, Status>;
         async fn disable(
             &self,
-            request: tonic::Request<super::DisablePluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisablePluginResponse>,
-            tonic::Status,
-        >;
+            request: Request<DisablePluginRequest>,
+        ) -> Result<Response<DisablePluginResponse>, Status>;
         async fn set(
             &self,
-            request: tonic::Request<super::SetPluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetPluginResponse>,
-            tonic::Status,
-        >;
+            request: Request<SetPluginRequest>,
+        ) -> Result<Response<SetPluginResponse>, Status>;
         async fn remove(
             &self,
-            request: tonic::Request<super::RemovePluginRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemovePluginResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemovePluginRequest>,
+        ) -> Result<Response<RemovePluginResponse>, Status>;
     }
-    /// The managed volume plugins of a node. A `name` is the name of a plugin, its ID, or a unique prefix of that.
-    #[derive(Debug)]
-    pub struct PluginsServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> PluginsServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type PluginsServer = Server<dyn Plugins>;
+    impl PluginsServer {
+        pub fn new(service: impl Plugins) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for PluginsServer<T>
-    where
-        T: Plugins,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Plugins {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.daemon.v1.Plugins/GetPrivileges" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetPrivilegesSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::GetPluginPrivilegesRequest>
-                    for GetPrivilegesSvc<T> {
-                        type Response = super::GetPluginPrivilegesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetPluginPrivilegesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::get_privileges(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetPrivilegesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_privileges, one)
                 }
                 "/swarm.daemon.v1.Plugins/Install" => {
-                    #[allow(non_camel_case_types)]
-                    struct InstallSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::InstallPluginRequest>
-                    for InstallSvc<T> {
-                        type Response = super::InstallPluginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InstallPluginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::install(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InstallSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::install, one)
                 }
-                "/swarm.daemon.v1.Plugins/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::ListPluginsRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListPluginsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListPluginsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.daemon.v1.Plugins/List" => call.single(self, Self::list, one),
                 "/swarm.daemon.v1.Plugins/Inspect" => {
-                    #[allow(non_camel_case_types)]
-                    struct InspectSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::InspectPluginRequest>
-                    for InspectSvc<T> {
-                        type Response = super::InspectPluginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InspectPluginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::inspect(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InspectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::inspect, one)
                 }
-                "/swarm.daemon.v1.Plugins/Enable" => {
-                    #[allow(non_camel_case_types)]
-                    struct EnableSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::EnablePluginRequest>
-                    for EnableSvc<T> {
-                        type Response = super::EnablePluginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EnablePluginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::enable(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EnableSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.daemon.v1.Plugins/Enable" => call.single(self, Self::enable, one),
                 "/swarm.daemon.v1.Plugins/Disable" => {
-                    #[allow(non_camel_case_types)]
-                    struct DisableSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::DisablePluginRequest>
-                    for DisableSvc<T> {
-                        type Response = super::DisablePluginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DisablePluginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::disable(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DisableSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::disable, one)
                 }
-                "/swarm.daemon.v1.Plugins/Set" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetSvc<T: Plugins>(pub Arc<T>);
-                    impl<T: Plugins> tonic::server::UnaryService<super::SetPluginRequest>
-                    for SetSvc<T> {
-                        type Response = super::SetPluginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetPluginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::set(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.daemon.v1.Plugins/Remove" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveSvc<T: Plugins>(pub Arc<T>);
-                    impl<
-                        T: Plugins,
-                    > tonic::server::UnaryService<super::RemovePluginRequest>
-                    for RemoveSvc<T> {
-                        type Response = super::RemovePluginResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemovePluginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Plugins>::remove(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                "/swarm.daemon.v1.Plugins/Set" => call.single(self, Self::set, one),
+                "/swarm.daemon.v1.Plugins/Remove" => call.single(self, Self::remove, one),
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for PluginsServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.daemon.v1.Plugins";
-    impl<T> tonic::server::NamedService for PluginsServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

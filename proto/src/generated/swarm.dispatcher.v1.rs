@@ -699,396 +699,73 @@ pub struct RouteKeys {
     #[prost(bool, tag = "3")]
     pub has_more: bool,
 }
-/// Generated client implementations.
 pub mod dispatcher_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct DispatcherClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl DispatcherClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(DispatcherClient);
+    impl DispatcherClient {
+        pub fn session(
+            &self,
+            requests: impl Stream<Item = AgentMessage> + Send + 'static,
+        ) -> Opening<ManagerMessage> {
+            self.0
+                .open(
+                    "/swarm.dispatcher.v1.Dispatcher/Session",
+                    Requests::stream(requests),
+                )
         }
-    }
-    impl<T> DispatcherClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> DispatcherClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            DispatcherClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// The first message must be Register. The session ends with the stream. A manager that is not the
-        /// leader returns FAILED_PRECONDITION with the leader's address in the metadata `swarm-leader`, if
-        /// it knows the leader.
-        pub async fn session(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::AgentMessage>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ManagerMessage>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.dispatcher.v1.Dispatcher/Session",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.dispatcher.v1.Dispatcher", "Session"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Allows the calling manager to send one request to a container on another node, and records the user
-        /// of the request. Managers that are not the leader respond as for Session.
-        pub async fn permit_container(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PermitContainerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PermitContainerResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.dispatcher.v1.Dispatcher/PermitContainer",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.dispatcher.v1.Dispatcher", "PermitContainer"),
-                );
-            self.inner.unary(req, path, codec).await
+        pub fn permit_container(
+            &self,
+            request: PermitContainerRequest,
+        ) -> Call<PermitContainerResponse> {
+            self.0
+                .call(
+                    "/swarm.dispatcher.v1.Dispatcher/PermitContainer",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod dispatcher_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with DispatcherServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.dispatcher.v1.Dispatcher";
     #[boxed::future]
-    pub trait Dispatcher: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Session method.
-        type SessionStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ManagerMessage, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+    pub trait Dispatcher: Send + Sync + 'static {
         /// The first message must be Register. The session ends with the stream. A manager that is not the
         /// leader returns FAILED_PRECONDITION with the leader's address in the metadata `swarm-leader`, if
         /// it knows the leader.
         async fn session(
             &self,
-            request: tonic::Request<tonic::Streaming<super::AgentMessage>>,
-        ) -> std::result::Result<tonic::Response<Self::SessionStream>, tonic::Status>;
+            request: Request<Streaming<AgentMessage>>,
+        ) -> Result<Response<Responses<Box<dyn Encode>>>, Status>;
         /// Allows the calling manager to send one request to a container on another node, and records the user
         /// of the request. Managers that are not the leader respond as for Session.
         async fn permit_container(
             &self,
-            request: tonic::Request<super::PermitContainerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PermitContainerResponse>,
-            tonic::Status,
-        >;
+            request: Request<PermitContainerRequest>,
+        ) -> Result<Response<PermitContainerResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct DispatcherServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> DispatcherServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type DispatcherServer = Server<dyn Dispatcher>;
+    impl DispatcherServer {
+        pub fn new(service: impl Dispatcher) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for DispatcherServer<T>
-    where
-        T: Dispatcher,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Dispatcher {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.dispatcher.v1.Dispatcher/Session" => {
-                    #[allow(non_camel_case_types)]
-                    struct SessionSvc<T: Dispatcher>(pub Arc<T>);
-                    impl<
-                        T: Dispatcher,
-                    > tonic::server::StreamingService<super::AgentMessage>
-                    for SessionSvc<T> {
-                        type Response = super::ManagerMessage;
-                        type ResponseStream = T::SessionStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::AgentMessage>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Dispatcher>::session(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SessionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::session, std::convert::identity)
                 }
                 "/swarm.dispatcher.v1.Dispatcher/PermitContainer" => {
-                    #[allow(non_camel_case_types)]
-                    struct PermitContainerSvc<T: Dispatcher>(pub Arc<T>);
-                    impl<
-                        T: Dispatcher,
-                    > tonic::server::UnaryService<super::PermitContainerRequest>
-                    for PermitContainerSvc<T> {
-                        type Response = super::PermitContainerResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PermitContainerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Dispatcher>::permit_container(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PermitContainerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::permit_container, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for DispatcherServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.dispatcher.v1.Dispatcher";
-    impl<T> tonic::server::NamedService for DispatcherServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

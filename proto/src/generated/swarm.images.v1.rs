@@ -28,390 +28,66 @@ pub struct GetLayerResponse {
     #[prost(bytes = "vec", tag = "1")]
     pub chunk: ::prost::alloc::vec::Vec<u8>,
 }
-/// Generated client implementations.
 pub mod image_transfer_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct ImageTransferClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ImageTransferClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(ImageTransferClient);
+    impl ImageTransferClient {
+        pub fn get_image(&self, request: GetImageRequest) -> Call<GetImageResponse> {
+            self.0
+                .call(
+                    "/swarm.images.v1.ImageTransfer/GetImage",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> ImageTransferClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ImageTransferClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ImageTransferClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns the documents of an image. Waits for an image that the node is about to download. Returns
-        /// PERMISSION_DENIED unless the managers allowed the caller to read this image.
-        pub async fn get_image(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetImageResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.images.v1.ImageTransfer/GetImage",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.images.v1.ImageTransfer", "GetImage"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the archive of a layer in chunks. Follows a layer that the node is downloading. An
-        /// empty chunk means that this node waits for the layer itself.
-        pub async fn get_layer(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetLayerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::GetLayerResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.images.v1.ImageTransfer/GetLayer",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.images.v1.ImageTransfer", "GetLayer"));
-            self.inner.server_streaming(req, path, codec).await
+        pub fn get_layer(&self, request: GetLayerRequest) -> Opening<GetLayerResponse> {
+            self.0
+                .open(
+                    "/swarm.images.v1.ImageTransfer/GetLayer",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod image_transfer_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ImageTransferServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.images.v1.ImageTransfer";
     #[boxed::future]
-    pub trait ImageTransfer: std::marker::Send + std::marker::Sync + 'static {
+    pub trait ImageTransfer: Send + Sync + 'static {
         /// Returns the documents of an image. Waits for an image that the node is about to download. Returns
         /// PERMISSION_DENIED unless the managers allowed the caller to read this image.
         async fn get_image(
             &self,
-            request: tonic::Request<super::GetImageRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetImageResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the GetLayer method.
-        type GetLayerStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::GetLayerResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<GetImageRequest>,
+        ) -> Result<Response<GetImageResponse>, Status>;
         /// Returns the archive of a layer in chunks. Follows a layer that the node is downloading. An
         /// empty chunk means that this node waits for the layer itself.
         async fn get_layer(
             &self,
-            request: tonic::Request<super::GetLayerRequest>,
-        ) -> std::result::Result<tonic::Response<Self::GetLayerStream>, tonic::Status>;
+            request: Request<GetLayerRequest>,
+        ) -> Result<Response<Responses<GetLayerResponse>>, Status>;
     }
-    #[derive(Debug)]
-    pub struct ImageTransferServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ImageTransferServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type ImageTransferServer = Server<dyn ImageTransfer>;
+    impl ImageTransferServer {
+        pub fn new(service: impl ImageTransfer) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ImageTransferServer<T>
-    where
-        T: ImageTransfer,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn ImageTransfer {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.images.v1.ImageTransfer/GetImage" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetImageSvc<T: ImageTransfer>(pub Arc<T>);
-                    impl<
-                        T: ImageTransfer,
-                    > tonic::server::UnaryService<super::GetImageRequest>
-                    for GetImageSvc<T> {
-                        type Response = super::GetImageResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetImageRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ImageTransfer>::get_image(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetImageSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_image, one)
                 }
                 "/swarm.images.v1.ImageTransfer/GetLayer" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetLayerSvc<T: ImageTransfer>(pub Arc<T>);
-                    impl<
-                        T: ImageTransfer,
-                    > tonic::server::ServerStreamingService<super::GetLayerRequest>
-                    for GetLayerSvc<T> {
-                        type Response = super::GetLayerResponse;
-                        type ResponseStream = T::GetLayerStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetLayerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ImageTransfer>::get_layer(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetLayerSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::get_layer, many)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for ImageTransferServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.images.v1.ImageTransfer";
-    impl<T> tonic::server::NamedService for ImageTransferServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -538,1853 +538,359 @@ impl State {
         }
     }
 }
-/// Generated client implementations.
 pub mod local_containers_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Containers without a task. Requests to running ones are in `containers.proto`, with the headers for
-    /// which managers forward List, Prune, and Commit and Export of tasks. A key is a name, an ID or a unique ID prefix.
-    #[derive(Debug, Clone)]
-    pub struct LocalContainersClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl LocalContainersClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(LocalContainersClient);
+    impl LocalContainersClient {
+        pub fn create(&self, request: CreateRequest) -> Call<CreateResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Create",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> LocalContainersClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn start(&self, request: StartRequest) -> Call<StartResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Start",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn stop(&self, request: StopRequest) -> Call<StopResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Stop",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> LocalContainersClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            LocalContainersClient::new(InterceptedService::new(inner, interceptor))
+        pub fn restart(&self, request: RestartRequest) -> Call<RestartResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Restart",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn kill(&self, request: KillRequest) -> Call<KillResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Kill",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn pause(&self, request: PauseRequest) -> Call<PauseResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Pause",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
+        pub fn remove(&self, request: RemoveRequest) -> Call<RemoveResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Remove",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn rename(&self, request: RenameRequest) -> Call<RenameResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Rename",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn create(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Create",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Create"));
-            self.inner.unary(req, path, codec).await
+        pub fn update(&self, request: UpdateRequest) -> Call<UpdateResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Update",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Succeeds if it already runs. If the program cannot be executed, the header `swarm-exit-code` of the
-        /// error contains the exit code, 126 or 127.
-        pub async fn start(
-            &mut self,
-            request: impl tonic::IntoRequest<super::StartRequest>,
-        ) -> std::result::Result<tonic::Response<super::StartResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Start",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Start"));
-            self.inner.unary(req, path, codec).await
+        pub fn list(&self, request: ListRequest) -> Call<ListResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/List",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Succeeds if it does not run.
-        pub async fn stop(
-            &mut self,
-            request: impl tonic::IntoRequest<super::StopRequest>,
-        ) -> std::result::Result<tonic::Response<super::StopResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Stop",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Stop"));
-            self.inner.unary(req, path, codec).await
+        pub fn prune(&self, request: PruneRequest) -> Call<PruneResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Prune",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn restart(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RestartRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RestartResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Restart",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Restart"));
-            self.inner.unary(req, path, codec).await
+        pub fn commit(&self, request: CommitRequest) -> Call<CommitResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalContainers/Commit",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn kill(
-            &mut self,
-            request: impl tonic::IntoRequest<super::KillRequest>,
-        ) -> std::result::Result<tonic::Response<super::KillResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Kill",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Kill"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Stops or continues all processes of the container.
-        pub async fn pause(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PauseRequest>,
-        ) -> std::result::Result<tonic::Response<super::PauseResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Pause",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Pause"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Remove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Remove"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn rename(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RenameRequest>,
-        ) -> std::result::Result<tonic::Response<super::RenameResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Rename",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Rename"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn update(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Update",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Update"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Includes the containers of tasks.
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes all containers that do not run.
-        pub async fn prune(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PruneRequest>,
-        ) -> std::result::Result<tonic::Response<super::PruneResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Prune",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Prune"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Creates an image from the file system of a container.
-        pub async fn commit(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CommitRequest>,
-        ) -> std::result::Result<tonic::Response<super::CommitResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Commit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Commit"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the file system of a container as a tar archive in chunks.
-        pub async fn export(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ExportRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ExportResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalContainers/Export",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalContainers", "Export"));
-            self.inner.server_streaming(req, path, codec).await
+        pub fn export(&self, request: ExportRequest) -> Opening<ExportResponse> {
+            self.0
+                .open(
+                    "/swarm.local.v1.LocalContainers/Export",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod local_containers_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with LocalContainersServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.local.v1.LocalContainers";
+    /// Containers without a task. Requests to running ones are in `containers.proto`, with the headers for
+    /// which managers forward List, Prune, and Commit and Export of tasks. A key is a name, an ID or a unique ID prefix.
     #[boxed::future]
-    pub trait LocalContainers: std::marker::Send + std::marker::Sync + 'static {
+    pub trait LocalContainers: Send + Sync + 'static {
         async fn create(
             &self,
-            request: tonic::Request<super::CreateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateResponse>, tonic::Status>;
+            request: Request<CreateRequest>,
+        ) -> Result<Response<CreateResponse>, Status>;
         /// Succeeds if it already runs. If the program cannot be executed, the header `swarm-exit-code` of the
         /// error contains the exit code, 126 or 127.
         async fn start(
             &self,
-            request: tonic::Request<super::StartRequest>,
-        ) -> std::result::Result<tonic::Response<super::StartResponse>, tonic::Status>;
+            request: Request<StartRequest>,
+        ) -> Result<Response<StartResponse>, Status>;
         /// Succeeds if it does not run.
         async fn stop(
             &self,
-            request: tonic::Request<super::StopRequest>,
-        ) -> std::result::Result<tonic::Response<super::StopResponse>, tonic::Status>;
+            request: Request<StopRequest>,
+        ) -> Result<Response<StopResponse>, Status>;
         async fn restart(
             &self,
-            request: tonic::Request<super::RestartRequest>,
-        ) -> std::result::Result<tonic::Response<super::RestartResponse>, tonic::Status>;
+            request: Request<RestartRequest>,
+        ) -> Result<Response<RestartResponse>, Status>;
         async fn kill(
             &self,
-            request: tonic::Request<super::KillRequest>,
-        ) -> std::result::Result<tonic::Response<super::KillResponse>, tonic::Status>;
+            request: Request<KillRequest>,
+        ) -> Result<Response<KillResponse>, Status>;
         /// Stops or continues all processes of the container.
         async fn pause(
             &self,
-            request: tonic::Request<super::PauseRequest>,
-        ) -> std::result::Result<tonic::Response<super::PauseResponse>, tonic::Status>;
+            request: Request<PauseRequest>,
+        ) -> Result<Response<PauseResponse>, Status>;
         async fn remove(
             &self,
-            request: tonic::Request<super::RemoveRequest>,
-        ) -> std::result::Result<tonic::Response<super::RemoveResponse>, tonic::Status>;
+            request: Request<RemoveRequest>,
+        ) -> Result<Response<RemoveResponse>, Status>;
         async fn rename(
             &self,
-            request: tonic::Request<super::RenameRequest>,
-        ) -> std::result::Result<tonic::Response<super::RenameResponse>, tonic::Status>;
+            request: Request<RenameRequest>,
+        ) -> Result<Response<RenameResponse>, Status>;
         async fn update(
             &self,
-            request: tonic::Request<super::UpdateRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateResponse>, tonic::Status>;
+            request: Request<UpdateRequest>,
+        ) -> Result<Response<UpdateResponse>, Status>;
         /// Includes the containers of tasks.
         async fn list(
             &self,
-            request: tonic::Request<super::ListRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListResponse>, tonic::Status>;
+            request: Request<ListRequest>,
+        ) -> Result<Response<ListResponse>, Status>;
         /// Removes all containers that do not run.
         async fn prune(
             &self,
-            request: tonic::Request<super::PruneRequest>,
-        ) -> std::result::Result<tonic::Response<super::PruneResponse>, tonic::Status>;
+            request: Request<PruneRequest>,
+        ) -> Result<Response<PruneResponse>, Status>;
         /// Creates an image from the file system of a container.
         async fn commit(
             &self,
-            request: tonic::Request<super::CommitRequest>,
-        ) -> std::result::Result<tonic::Response<super::CommitResponse>, tonic::Status>;
-        /// Server streaming response type for the Export method.
-        type ExportStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ExportResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+            request: Request<CommitRequest>,
+        ) -> Result<Response<CommitResponse>, Status>;
         /// Returns the file system of a container as a tar archive in chunks.
         async fn export(
             &self,
-            request: tonic::Request<super::ExportRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ExportStream>, tonic::Status>;
+            request: Request<ExportRequest>,
+        ) -> Result<Response<Responses<ExportResponse>>, Status>;
     }
-    /// Containers without a task. Requests to running ones are in `containers.proto`, with the headers for
-    /// which managers forward List, Prune, and Commit and Export of tasks. A key is a name, an ID or a unique ID prefix.
-    #[derive(Debug)]
-    pub struct LocalContainersServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> LocalContainersServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type LocalContainersServer = Server<dyn LocalContainers>;
+    impl LocalContainersServer {
+        pub fn new(service: impl LocalContainers) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for LocalContainersServer<T>
-    where
-        T: LocalContainers,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn LocalContainers {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.local.v1.LocalContainers/Create" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::CreateRequest>
-                    for CreateSvc<T> {
-                        type Response = super::CreateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::create(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create, one)
                 }
                 "/swarm.local.v1.LocalContainers/Start" => {
-                    #[allow(non_camel_case_types)]
-                    struct StartSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::StartRequest> for StartSvc<T> {
-                        type Response = super::StartResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StartRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::start(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StartSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::start, one)
                 }
                 "/swarm.local.v1.LocalContainers/Stop" => {
-                    #[allow(non_camel_case_types)]
-                    struct StopSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::StopRequest> for StopSvc<T> {
-                        type Response = super::StopResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StopRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::stop(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StopSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::stop, one)
                 }
                 "/swarm.local.v1.LocalContainers/Restart" => {
-                    #[allow(non_camel_case_types)]
-                    struct RestartSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::RestartRequest>
-                    for RestartSvc<T> {
-                        type Response = super::RestartResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RestartRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::restart(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestartSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::restart, one)
                 }
                 "/swarm.local.v1.LocalContainers/Kill" => {
-                    #[allow(non_camel_case_types)]
-                    struct KillSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::KillRequest> for KillSvc<T> {
-                        type Response = super::KillResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::KillRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::kill(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KillSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::kill, one)
                 }
                 "/swarm.local.v1.LocalContainers/Pause" => {
-                    #[allow(non_camel_case_types)]
-                    struct PauseSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::PauseRequest> for PauseSvc<T> {
-                        type Response = super::PauseResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PauseRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::pause(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PauseSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::pause, one)
                 }
                 "/swarm.local.v1.LocalContainers/Remove" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::RemoveRequest>
-                    for RemoveSvc<T> {
-                        type Response = super::RemoveResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::remove(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove, one)
                 }
                 "/swarm.local.v1.LocalContainers/Rename" => {
-                    #[allow(non_camel_case_types)]
-                    struct RenameSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::RenameRequest>
-                    for RenameSvc<T> {
-                        type Response = super::RenameResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RenameRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::rename(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RenameSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::rename, one)
                 }
                 "/swarm.local.v1.LocalContainers/Update" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::UpdateRequest>
-                    for UpdateSvc<T> {
-                        type Response = super::UpdateResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::update(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::update, one)
                 }
                 "/swarm.local.v1.LocalContainers/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::ListRequest> for ListSvc<T> {
-                        type Response = super::ListResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list, one)
                 }
                 "/swarm.local.v1.LocalContainers/Prune" => {
-                    #[allow(non_camel_case_types)]
-                    struct PruneSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::PruneRequest> for PruneSvc<T> {
-                        type Response = super::PruneResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PruneRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::prune(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PruneSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::prune, one)
                 }
                 "/swarm.local.v1.LocalContainers/Commit" => {
-                    #[allow(non_camel_case_types)]
-                    struct CommitSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::UnaryService<super::CommitRequest>
-                    for CommitSvc<T> {
-                        type Response = super::CommitResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CommitRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::commit(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CommitSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::commit, one)
                 }
                 "/swarm.local.v1.LocalContainers/Export" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExportSvc<T: LocalContainers>(pub Arc<T>);
-                    impl<
-                        T: LocalContainers,
-                    > tonic::server::ServerStreamingService<super::ExportRequest>
-                    for ExportSvc<T> {
-                        type Response = super::ExportResponse;
-                        type ResponseStream = T::ExportStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ExportRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalContainers>::export(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::export, many)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for LocalContainersServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.local.v1.LocalContainers";
-    impl<T> tonic::server::NamedService for LocalContainersServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Generated client implementations.
 pub mod local_networks_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Networks of this node only.
-    #[derive(Debug, Clone)]
-    pub struct LocalNetworksClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl LocalNetworksClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(LocalNetworksClient);
+    impl LocalNetworksClient {
+        pub fn create(
+            &self,
+            request: CreateNetworkRequest,
+        ) -> Call<CreateNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/Create",
+                    Requests::single(Box::new(request)),
+                )
         }
-    }
-    impl<T> LocalNetworksClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn list(&self, request: ListNetworksRequest) -> Call<ListNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/List",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn remove(
+            &self,
+            request: RemoveNetworkRequest,
+        ) -> Call<RemoveNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/Remove",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> LocalNetworksClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            LocalNetworksClient::new(InterceptedService::new(inner, interceptor))
+        pub fn prune(
+            &self,
+            request: PruneNetworksRequest,
+        ) -> Call<PruneNetworksResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/Prune",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn connect_network(
+            &self,
+            request: ConnectNetworkRequest,
+        ) -> Call<ConnectNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/ConnectNetwork",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        pub async fn create(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalNetworks/Create",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalNetworks", "Create"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn list(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNetworksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalNetworks/List",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalNetworks", "List"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalNetworks/Remove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalNetworks", "Remove"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Removes all networks without containers.
-        pub async fn prune(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PruneNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneNetworksResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalNetworks/Prune",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.local.v1.LocalNetworks", "Prune"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Changes the networks of a local container, also while it runs.
-        pub async fn connect_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ConnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConnectNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalNetworks/ConnectNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.local.v1.LocalNetworks", "ConnectNetwork"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn disconnect_network(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DisconnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisconnectNetworkResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.local.v1.LocalNetworks/DisconnectNetwork",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("swarm.local.v1.LocalNetworks", "DisconnectNetwork"),
-                );
-            self.inner.unary(req, path, codec).await
+        pub fn disconnect_network(
+            &self,
+            request: DisconnectNetworkRequest,
+        ) -> Call<DisconnectNetworkResponse> {
+            self.0
+                .call(
+                    "/swarm.local.v1.LocalNetworks/DisconnectNetwork",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod local_networks_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with LocalNetworksServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.local.v1.LocalNetworks";
+    /// Networks of this node only.
     #[boxed::future]
-    pub trait LocalNetworks: std::marker::Send + std::marker::Sync + 'static {
+    pub trait LocalNetworks: Send + Sync + 'static {
         async fn create(
             &self,
-            request: tonic::Request<super::CreateNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<CreateNetworkRequest>,
+        ) -> Result<Response<CreateNetworkResponse>, Status>;
         async fn list(
             &self,
-            request: tonic::Request<super::ListNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListNetworksResponse>,
-            tonic::Status,
-        >;
+            request: Request<ListNetworksRequest>,
+        ) -> Result<Response<ListNetworksResponse>, Status>;
         async fn remove(
             &self,
-            request: tonic::Request<super::RemoveNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveNetworkRequest>,
+        ) -> Result<Response<RemoveNetworkResponse>, Status>;
         /// Removes all networks without containers.
         async fn prune(
             &self,
-            request: tonic::Request<super::PruneNetworksRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PruneNetworksResponse>,
-            tonic::Status,
-        >;
+            request: Request<PruneNetworksRequest>,
+        ) -> Result<Response<PruneNetworksResponse>, Status>;
         /// Changes the networks of a local container, also while it runs.
         async fn connect_network(
             &self,
-            request: tonic::Request<super::ConnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ConnectNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<ConnectNetworkRequest>,
+        ) -> Result<Response<ConnectNetworkResponse>, Status>;
         async fn disconnect_network(
             &self,
-            request: tonic::Request<super::DisconnectNetworkRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DisconnectNetworkResponse>,
-            tonic::Status,
-        >;
+            request: Request<DisconnectNetworkRequest>,
+        ) -> Result<Response<DisconnectNetworkResponse>, Status>;
     }
-    /// Networks of this node only.
-    #[derive(Debug)]
-    pub struct LocalNetworksServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> LocalNetworksServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type LocalNetworksServer = Server<dyn LocalNetworks>;
+    impl LocalNetworksServer {
+        pub fn new(service: impl LocalNetworks) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for LocalNetworksServer<T>
-    where
-        T: LocalNetworks,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn LocalNetworks {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.local.v1.LocalNetworks/Create" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateSvc<T: LocalNetworks>(pub Arc<T>);
-                    impl<
-                        T: LocalNetworks,
-                    > tonic::server::UnaryService<super::CreateNetworkRequest>
-                    for CreateSvc<T> {
-                        type Response = super::CreateNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalNetworks>::create(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::create, one)
                 }
                 "/swarm.local.v1.LocalNetworks/List" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListSvc<T: LocalNetworks>(pub Arc<T>);
-                    impl<
-                        T: LocalNetworks,
-                    > tonic::server::UnaryService<super::ListNetworksRequest>
-                    for ListSvc<T> {
-                        type Response = super::ListNetworksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNetworksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalNetworks>::list(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::list, one)
                 }
                 "/swarm.local.v1.LocalNetworks/Remove" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveSvc<T: LocalNetworks>(pub Arc<T>);
-                    impl<
-                        T: LocalNetworks,
-                    > tonic::server::UnaryService<super::RemoveNetworkRequest>
-                    for RemoveSvc<T> {
-                        type Response = super::RemoveNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalNetworks>::remove(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove, one)
                 }
                 "/swarm.local.v1.LocalNetworks/Prune" => {
-                    #[allow(non_camel_case_types)]
-                    struct PruneSvc<T: LocalNetworks>(pub Arc<T>);
-                    impl<
-                        T: LocalNetworks,
-                    > tonic::server::UnaryService<super::PruneNetworksRequest>
-                    for PruneSvc<T> {
-                        type Response = super::PruneNetworksResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PruneNetworksRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalNetworks>::prune(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PruneSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::prune, one)
                 }
                 "/swarm.local.v1.LocalNetworks/ConnectNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct ConnectNetworkSvc<T: LocalNetworks>(pub Arc<T>);
-                    impl<
-                        T: LocalNetworks,
-                    > tonic::server::UnaryService<super::ConnectNetworkRequest>
-                    for ConnectNetworkSvc<T> {
-                        type Response = super::ConnectNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConnectNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalNetworks>::connect_network(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ConnectNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::connect_network, one)
                 }
                 "/swarm.local.v1.LocalNetworks/DisconnectNetwork" => {
-                    #[allow(non_camel_case_types)]
-                    struct DisconnectNetworkSvc<T: LocalNetworks>(pub Arc<T>);
-                    impl<
-                        T: LocalNetworks,
-                    > tonic::server::UnaryService<super::DisconnectNetworkRequest>
-                    for DisconnectNetworkSvc<T> {
-                        type Response = super::DisconnectNetworkResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DisconnectNetworkRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LocalNetworks>::disconnect_network(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DisconnectNetworkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::disconnect_network, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for LocalNetworksServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.local.v1.LocalNetworks";
-    impl<T> tonic::server::NamedService for LocalNetworksServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -365,1130 +365,201 @@ pub struct LogIdentity {
     #[prost(uint32, tag = "2")]
     pub format: u32,
 }
-/// Generated client implementations.
 pub mod raft_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    #[derive(Debug, Clone)]
-    pub struct RaftClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl RaftClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    use super::*;
+    use crate::rpc::*;
+    client_type!(RaftClient);
+    impl RaftClient {
+        pub fn append_entries(
+            &self,
+            requests: impl Stream<Item = AppendEntriesRequest> + Send + 'static,
+        ) -> Opening<AppendEntriesResponse> {
+            self.0.open("/swarm.raft.v1.Raft/AppendEntries", Requests::stream(requests))
         }
-    }
-    impl<T> RaftClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn heartbeat(
+            &self,
+            request: AppendEntriesRequest,
+        ) -> Call<AppendEntriesResponse> {
+            self.0
+                .call(
+                    "/swarm.raft.v1.Raft/Heartbeat",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
+        pub fn vote(&self, request: VoteRequest) -> Call<VoteResponse> {
+            self.0.call("/swarm.raft.v1.Raft/Vote", Requests::single(Box::new(request)))
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> RaftClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            RaftClient::new(InterceptedService::new(inner, interceptor))
+        pub fn pre_vote(&self, request: VoteRequest) -> Call<VoteResponse> {
+            self.0
+                .call("/swarm.raft.v1.Raft/PreVote", Requests::single(Box::new(request)))
         }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn install_snapshot(
+            &self,
+            requests: impl Stream<Item = SnapshotChunk> + Send + 'static,
+        ) -> Call<InstallSnapshotResponse> {
+            self.0
+                .call("/swarm.raft.v1.Raft/InstallSnapshot", Requests::stream(requests))
         }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn transfer_leader(
+            &self,
+            request: TransferLeaderRequest,
+        ) -> Call<TransferLeaderResponse> {
+            self.0
+                .call(
+                    "/swarm.raft.v1.Raft/TransferLeader",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
+        pub fn propose(&self, request: ProposeRequest) -> Call<ProposeResponse> {
+            self.0
+                .call("/swarm.raft.v1.Raft/Propose", Requests::single(Box::new(request)))
         }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn read_index(&self, request: ReadIndexRequest) -> Call<ReadIndexResponse> {
+            self.0
+                .call(
+                    "/swarm.raft.v1.Raft/ReadIndex",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// Sends entries in order, with several requests in flight. Each request has one response, in
-        /// order.
-        pub async fn append_entries(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<
-                Message = super::AppendEntriesRequest,
-            >,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::AppendEntriesResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/AppendEntries",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "AppendEntries"));
-            self.inner.streaming(req, path, codec).await
+        pub fn add_member(&self, request: AddMemberRequest) -> Call<MembershipResponse> {
+            self.0
+                .call(
+                    "/swarm.raft.v1.Raft/AddMember",
+                    Requests::single(Box::new(request)),
+                )
         }
-        /// A request without entries, from earlier versions. Others send their heartbeats on a stream.
-        pub async fn heartbeat(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AppendEntriesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AppendEntriesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/Heartbeat",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "Heartbeat"));
-            self.inner.unary(req, path, codec).await
+        pub fn remove_member(
+            &self,
+            request: RemoveMemberRequest,
+        ) -> Call<MembershipResponse> {
+            self.0
+                .call(
+                    "/swarm.raft.v1.Raft/RemoveMember",
+                    Requests::single(Box::new(request)),
+                )
         }
-        pub async fn vote(
-            &mut self,
-            request: impl tonic::IntoRequest<super::VoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::VoteResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/swarm.raft.v1.Raft/Vote");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarm.raft.v1.Raft", "Vote"));
-            self.inner.unary(req, path, codec).await
+        pub fn health(&self, request: HealthRequest) -> Call<HealthResponse> {
+            self.0
+                .call("/swarm.raft.v1.Raft/Health", Requests::single(Box::new(request)))
         }
-        /// Checks whether the member would grant a vote, without changing its state.
-        pub async fn pre_vote(
-            &mut self,
-            request: impl tonic::IntoRequest<super::VoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::VoteResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/PreVote",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "PreVote"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// The first message is a header, the following ones contain the data in chunks.
-        pub async fn install_snapshot(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::SnapshotChunk>,
-        ) -> std::result::Result<
-            tonic::Response<super::InstallSnapshotResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/InstallSnapshot",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "InstallSnapshot"));
-            self.inner.client_streaming(req, path, codec).await
-        }
-        pub async fn transfer_leader(
-            &mut self,
-            request: impl tonic::IntoRequest<super::TransferLeaderRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::TransferLeaderResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/TransferLeader",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "TransferLeader"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Followers forward proposals of their callers to the leader.
-        pub async fn propose(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ProposeRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ProposeResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/Propose",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "Propose"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn read_index(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReadIndexRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadIndexResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/ReadIndex",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "ReadIndex"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Any member responds, after it has contacted the leader.
-        pub async fn add_member(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AddMemberRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MembershipResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/AddMember",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "AddMember"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn remove_member(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RemoveMemberRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MembershipResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/RemoveMember",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "RemoveMember"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the identity of the member at this address.
-        pub async fn health(
-            &mut self,
-            request: impl tonic::IntoRequest<super::HealthRequest>,
-        ) -> std::result::Result<tonic::Response<super::HealthResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/Health",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("swarm.raft.v1.Raft", "Health"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Notifies a member that it has been removed from the group.
-        pub async fn notify_removed(
-            &mut self,
-            request: impl tonic::IntoRequest<super::NotifyRemovedRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::NotifyRemovedResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/swarm.raft.v1.Raft/NotifyRemoved",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("swarm.raft.v1.Raft", "NotifyRemoved"));
-            self.inner.unary(req, path, codec).await
+        pub fn notify_removed(
+            &self,
+            request: NotifyRemovedRequest,
+        ) -> Call<NotifyRemovedResponse> {
+            self.0
+                .call(
+                    "/swarm.raft.v1.Raft/NotifyRemoved",
+                    Requests::single(Box::new(request)),
+                )
         }
     }
 }
-/// Generated server implementations.
 pub mod raft_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
+    use std::sync::Arc;
+    use tonic::{Request, Response, Status};
+    use super::*;
+    use crate::rpc::*;
+    pub const SERVICE_NAME: &str = "swarm.raft.v1.Raft";
     #[boxed::future]
-    pub trait Raft: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the AppendEntries method.
-        type AppendEntriesStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::AppendEntriesResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+    pub trait Raft: Send + Sync + 'static {
         /// Sends entries in order, with several requests in flight. Each request has one response, in
         /// order.
         async fn append_entries(
             &self,
-            request: tonic::Request<tonic::Streaming<super::AppendEntriesRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<Self::AppendEntriesStream>,
-            tonic::Status,
-        >;
+            request: Request<Streaming<AppendEntriesRequest>>,
+        ) -> Result<Response<Responses<AppendEntriesResponse>>, Status>;
         /// A request without entries, from earlier versions. Others send their heartbeats on a stream.
         async fn heartbeat(
             &self,
-            request: tonic::Request<super::AppendEntriesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AppendEntriesResponse>,
-            tonic::Status,
-        >;
+            request: Request<AppendEntriesRequest>,
+        ) -> Result<Response<AppendEntriesResponse>, Status>;
         async fn vote(
             &self,
-            request: tonic::Request<super::VoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::VoteResponse>, tonic::Status>;
+            request: Request<VoteRequest>,
+        ) -> Result<Response<VoteResponse>, Status>;
         /// Checks whether the member would grant a vote, without changing its state.
         async fn pre_vote(
             &self,
-            request: tonic::Request<super::VoteRequest>,
-        ) -> std::result::Result<tonic::Response<super::VoteResponse>, tonic::Status>;
+            request: Request<VoteRequest>,
+        ) -> Result<Response<VoteResponse>, Status>;
         /// The first message is a header, the following ones contain the data in chunks.
         async fn install_snapshot(
             &self,
-            request: tonic::Request<tonic::Streaming<super::SnapshotChunk>>,
-        ) -> std::result::Result<
-            tonic::Response<super::InstallSnapshotResponse>,
-            tonic::Status,
-        >;
+            request: Request<Streaming<SnapshotChunk>>,
+        ) -> Result<Response<InstallSnapshotResponse>, Status>;
         async fn transfer_leader(
             &self,
-            request: tonic::Request<super::TransferLeaderRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::TransferLeaderResponse>,
-            tonic::Status,
-        >;
+            request: Request<TransferLeaderRequest>,
+        ) -> Result<Response<TransferLeaderResponse>, Status>;
         /// Followers forward proposals of their callers to the leader.
         async fn propose(
             &self,
-            request: tonic::Request<super::ProposeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeResponse>, tonic::Status>;
+            request: Request<ProposeRequest>,
+        ) -> Result<Response<ProposeResponse>, Status>;
         async fn read_index(
             &self,
-            request: tonic::Request<super::ReadIndexRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ReadIndexResponse>,
-            tonic::Status,
-        >;
+            request: Request<ReadIndexRequest>,
+        ) -> Result<Response<ReadIndexResponse>, Status>;
         /// Any member responds, after it has contacted the leader.
         async fn add_member(
             &self,
-            request: tonic::Request<super::AddMemberRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MembershipResponse>,
-            tonic::Status,
-        >;
+            request: Request<AddMemberRequest>,
+        ) -> Result<Response<MembershipResponse>, Status>;
         async fn remove_member(
             &self,
-            request: tonic::Request<super::RemoveMemberRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::MembershipResponse>,
-            tonic::Status,
-        >;
+            request: Request<RemoveMemberRequest>,
+        ) -> Result<Response<MembershipResponse>, Status>;
         /// Returns the identity of the member at this address.
         async fn health(
             &self,
-            request: tonic::Request<super::HealthRequest>,
-        ) -> std::result::Result<tonic::Response<super::HealthResponse>, tonic::Status>;
+            request: Request<HealthRequest>,
+        ) -> Result<Response<HealthResponse>, Status>;
         /// Notifies a member that it has been removed from the group.
         async fn notify_removed(
             &self,
-            request: tonic::Request<super::NotifyRemovedRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::NotifyRemovedResponse>,
-            tonic::Status,
-        >;
+            request: Request<NotifyRemovedRequest>,
+        ) -> Result<Response<NotifyRemovedResponse>, Status>;
     }
-    #[derive(Debug)]
-    pub struct RaftServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> RaftServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+    pub type RaftServer = Server<dyn Raft>;
+    impl RaftServer {
+        pub fn new(service: impl Raft) -> Self {
+            Self::from_arc(Arc::new(service))
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for RaftServer<T>
-    where
-        T: Raft,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+    impl Service for dyn Raft {
+        const NAME: &'static str = SERVICE_NAME;
+        fn route(self: Arc<Self>, call: Incoming) -> Answer {
+            match call.path() {
                 "/swarm.raft.v1.Raft/AppendEntries" => {
-                    #[allow(non_camel_case_types)]
-                    struct AppendEntriesSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::StreamingService<super::AppendEntriesRequest>
-                    for AppendEntriesSvc<T> {
-                        type Response = super::AppendEntriesResponse;
-                        type ResponseStream = T::AppendEntriesStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::AppendEntriesRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::append_entries(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AppendEntriesSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::append_entries, many)
                 }
                 "/swarm.raft.v1.Raft/Heartbeat" => {
-                    #[allow(non_camel_case_types)]
-                    struct HeartbeatSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::UnaryService<super::AppendEntriesRequest>
-                    for HeartbeatSvc<T> {
-                        type Response = super::AppendEntriesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AppendEntriesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::heartbeat(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = HeartbeatSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::heartbeat, one)
                 }
-                "/swarm.raft.v1.Raft/Vote" => {
-                    #[allow(non_camel_case_types)]
-                    struct VoteSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::VoteRequest>
-                    for VoteSvc<T> {
-                        type Response = super::VoteResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::VoteRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::vote(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = VoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/swarm.raft.v1.Raft/PreVote" => {
-                    #[allow(non_camel_case_types)]
-                    struct PreVoteSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::VoteRequest>
-                    for PreVoteSvc<T> {
-                        type Response = super::VoteResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::VoteRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::pre_vote(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PreVoteSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.raft.v1.Raft/Vote" => call.single(self, Self::vote, one),
+                "/swarm.raft.v1.Raft/PreVote" => call.single(self, Self::pre_vote, one),
                 "/swarm.raft.v1.Raft/InstallSnapshot" => {
-                    #[allow(non_camel_case_types)]
-                    struct InstallSnapshotSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::ClientStreamingService<super::SnapshotChunk>
-                    for InstallSnapshotSvc<T> {
-                        type Response = super::InstallSnapshotResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::SnapshotChunk>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::install_snapshot(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InstallSnapshotSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.stream(self, Self::install_snapshot, one)
                 }
                 "/swarm.raft.v1.Raft/TransferLeader" => {
-                    #[allow(non_camel_case_types)]
-                    struct TransferLeaderSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::UnaryService<super::TransferLeaderRequest>
-                    for TransferLeaderSvc<T> {
-                        type Response = super::TransferLeaderResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::TransferLeaderRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::transfer_leader(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = TransferLeaderSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::transfer_leader, one)
                 }
-                "/swarm.raft.v1.Raft/Propose" => {
-                    #[allow(non_camel_case_types)]
-                    struct ProposeSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::ProposeRequest>
-                    for ProposeSvc<T> {
-                        type Response = super::ProposeResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ProposeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::propose(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ProposeSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.raft.v1.Raft/Propose" => call.single(self, Self::propose, one),
                 "/swarm.raft.v1.Raft/ReadIndex" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadIndexSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::ReadIndexRequest>
-                    for ReadIndexSvc<T> {
-                        type Response = super::ReadIndexResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadIndexRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::read_index(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadIndexSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::read_index, one)
                 }
                 "/swarm.raft.v1.Raft/AddMember" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddMemberSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::AddMemberRequest>
-                    for AddMemberSvc<T> {
-                        type Response = super::MembershipResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddMemberRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::add_member(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddMemberSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::add_member, one)
                 }
                 "/swarm.raft.v1.Raft/RemoveMember" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveMemberSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::RemoveMemberRequest>
-                    for RemoveMemberSvc<T> {
-                        type Response = super::MembershipResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveMemberRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::remove_member(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveMemberSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::remove_member, one)
                 }
-                "/swarm.raft.v1.Raft/Health" => {
-                    #[allow(non_camel_case_types)]
-                    struct HealthSvc<T: Raft>(pub Arc<T>);
-                    impl<T: Raft> tonic::server::UnaryService<super::HealthRequest>
-                    for HealthSvc<T> {
-                        type Response = super::HealthResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::HealthRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::health(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = HealthSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
+                "/swarm.raft.v1.Raft/Health" => call.single(self, Self::health, one),
                 "/swarm.raft.v1.Raft/NotifyRemoved" => {
-                    #[allow(non_camel_case_types)]
-                    struct NotifyRemovedSvc<T: Raft>(pub Arc<T>);
-                    impl<
-                        T: Raft,
-                    > tonic::server::UnaryService<super::NotifyRemovedRequest>
-                    for NotifyRemovedSvc<T> {
-                        type Response = super::NotifyRemovedResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::NotifyRemovedRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Raft>::notify_removed(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = NotifyRemovedSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.single(self, Self::notify_removed, one)
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => Incoming::unimplemented(),
             }
         }
-    }
-    impl<T> Clone for RaftServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "swarm.raft.v1.Raft";
-    impl<T> tonic::server::NamedService for RaftServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
     }
 }

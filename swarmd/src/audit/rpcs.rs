@@ -5,8 +5,6 @@ use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use prost::Message;
-use proto::local::{ConnectNetworkRequest, CreateNetworkRequest, CreateRequest};
 use proto::{CONTAINER_KEY, NODE_KEY};
 use tonic::Status;
 use tonic::body::Body;
@@ -15,96 +13,12 @@ use transport::authorize::{Authorize, Authorized, Caller, Origin, Policy};
 use types::EventKind;
 
 use super::{Audit, Object};
-use crate::authorize::RULES;
 use crate::containers::peek;
-
-/// RPCs that readers may not call, although they change nothing and return no keys or files.
-const READS: &[&str] = &[
-    "Builds/GetUsage",
-    "Containers/GetFile",
-    "Control/GetSealKey",
-    "Control/PlanNode",
-    "Control/PlanService",
-    "Daemon/GetDebugInfo",
-    "Daemon/GetStatus",
-    "Events/WatchAudit",
-    "Images/GetHistory",
-    "Images/Inspect",
-    "Images/List",
-    "Images/ListTags",
-    "Images/Verify",
-    "LocalContainers/List",
-    "LocalNetworks/List",
-    "Plugins/GetPrivileges",
-    "Plugins/Inspect",
-    "Plugins/List",
-    "Volumes/Inspect",
-    "Volumes/List",
-];
-
-/// RPCs whose user is in the entry of the Raft log, so that a change never exists without its record.
-const IN_RAFT_LOG: &[&str] = &[
-    "Control/AbandonVolumes",
-    "Control/ConnectNetwork",
-    "Control/CreateClient",
-    "Control/CreateConfig",
-    "Control/CreateJoinToken",
-    "Control/CreateNetwork",
-    "Control/CreateSecret",
-    "Control/CreateService",
-    "Control/DeployStack",
-    "Control/DisconnectNetwork",
-    "Control/LoginRegistry",
-    "Control/LogoutRegistry",
-    "Control/MoveVolume",
-    "Control/Promote",
-    "Control/PruneNetworks",
-    "Control/Rebalance",
-    "Control/RetryCertificate",
-    "Control/RemoveClient",
-    "Control/RemoveConfig",
-    "Control/RemoveJoinToken",
-    "Control/RemoveNetwork",
-    "Control/RemoveNode",
-    "Control/RemoveSecret",
-    "Control/RemoveService",
-    "Control/RemoveStack",
-    "Control/RollbackStack",
-    "Control/RotateJoinToken",
-    "Control/RotateRoot",
-    "Control/RunJob",
-    "Control/UpdateCluster",
-    "Control/UpdateConfig",
-    "Control/UpdateNode",
-    "Control/UpdateSecret",
-    "Control/UpdateService",
-];
-
-/// RPCs whose start and end the node of the container records.
-const SESSIONS: &[&str] = &[
-    "Builds/Build",
-    "Containers/Attach",
-    "Containers/Exec",
-    "Containers/Forward",
-    "Containers/ReadFiles",
-    "Containers/WriteFiles",
-];
+use crate::rpcs::{self, Names, Recording};
 
 /// `Raft/Vote` for `/swarm.raft.v1.Raft/Vote`.
 fn short_name(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
-}
-
-/// Whether this layer records an RPC. It does so by default, and thus for each new one.
-fn is_recorded(path: &str) -> bool {
-    let name = short_name(path);
-    let is_for_readers = || {
-        let rule = RULES.iter().find(|(rpc, _)| *rpc == path);
-        rule.is_some_and(|(_, callers)| callers.contains(&Caller::Reader))
-    };
-    // Everyone may ask for a certificate, but needs a token.
-    let is_read = READS.contains(&name) || !name.ends_with("NodeCertificate") && is_for_readers();
-    !is_read && !IN_RAFT_LOG.contains(&name) && !SESSIONS.contains(&name)
 }
 
 /// Authorizes and records requests: the layer of every gRPC server that users reach.
@@ -153,16 +67,16 @@ where
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let Some(&origin) = request
-            .extensions()
-            .get::<Origin>()
-            .filter(|origin| {
-                let users = [Caller::Local, Caller::Operator, Caller::Reader];
-                // The manager that has forwarded a request has recorded it.
-                users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
-            })
-            .filter(|_| is_recorded(request.uri().path()))
-        else {
+        let origin = request.extensions().get::<Origin>().filter(|origin| {
+            let users = [Caller::Local, Caller::Operator, Caller::Reader];
+            // The manager that has forwarded a request has recorded it.
+            users.contains(&origin.peer.caller()) && origin.forwarded_by.is_none()
+        });
+        let Some(&origin) = origin else {
+            return self.inner.call(request).boxed();
+        };
+        let row = rpcs::find(request.uri().path());
+        let Some(Recording::OnArrival { kind, names }) = row.map(|row| &row.recording) else {
             return self.inner.call(request).boxed();
         };
         // Only this instance of the service is known to be ready.
@@ -173,7 +87,7 @@ where
             let (head, body) = request.into_parts();
             let name = short_name(head.uri.path());
             let (service, method) = name.split_once('/').unwrap_or_default();
-            let (mut object, body) = match object(service, method, body).await {
+            let (mut object, body) = match object(*kind, names.as_ref(), body).await {
                 Ok(found) => found,
                 Err(status) => return Ok(status.into_http()),
             };
@@ -202,74 +116,19 @@ where
     }
 }
 
-/// The start of most requests about the objects of a machine.
-#[derive(Message)]
-struct Keys {
-    #[prost(string, repeated, tag = "1")]
-    keys: Vec<String>,
-}
-
-/// The start of the requests about two objects.
-#[derive(Message)]
-struct Pair {
-    #[prost(string, tag = "1")]
-    first: String,
-    #[prost(string, tag = "2")]
-    second: String,
-}
-
-/// Returns the object of a request, and the body that still contains it.
-async fn object(service: &str, method: &str, body: Body) -> Result<(Object, Body), Status> {
-    let (kind, has_name) = match service {
-        "LocalContainers" => (EventKind::Container, true),
-        // A header names the container.
-        "Containers" => (EventKind::Container, false),
-        "LocalNetworks" => (EventKind::Network, true),
-        "Volumes" => (EventKind::Volume, true),
-        "Images" => (EventKind::Image, method != "Load"),
-        "Builds" => (EventKind::Builder, false),
-        "Plugins" => (EventKind::Daemon, true),
-        // These requests can start with a key.
-        _ => (EventKind::Daemon, false),
+/// Returns the object of a request, and the body that still contains the request.
+async fn object(
+    kind: EventKind,
+    names: Option<&Names>,
+    body: Body,
+) -> Result<(Object, Body), Status> {
+    let Some(names) = names else {
+        return Ok((Object { kind, name: String::new(), subject: String::new() }, body));
     };
-    let (names, body) = if has_name {
-        let (message, body) = peek(body).await?;
-        (names(kind, method, &message), body)
-    } else {
-        (None, body)
-    };
-    // The service reports an invalid message.
-    let (name, subject) = names.unwrap_or_default();
-    let object = Object { kind, name, subject };
-    Ok((object, body))
-}
-
-/// The name of the object of a request, and that of a second one.
-fn names(kind: EventKind, method: &str, message: &[u8]) -> Option<(String, String)> {
-    Some(match (kind, method) {
-        (EventKind::Container, "Create") => {
-            let request = CreateRequest::decode(message).ok()?;
-            let container = request.spec.and_then(|spec| spec.task?.container);
-            (request.name, container.unwrap_or_default().image)
-        }
-        (EventKind::Network, "Create") => {
-            let spec = CreateNetworkRequest::decode(message).ok()?.spec?;
-            (spec.name, String::new())
-        }
-        (_, "ConnectNetwork") => {
-            let request = ConnectNetworkRequest::decode(message).ok()?;
-            (request.endpoint?.network, request.container)
-        }
-        (_, "DisconnectNetwork") => {
-            let pair = Pair::decode(message).ok()?;
-            (pair.second, pair.first)
-        }
-        (_, "Rename" | "Commit" | "Tag" | "Install") => {
-            let pair = Pair::decode(message).ok()?;
-            (pair.first, pair.second)
-        }
-        _ => (Keys::decode(message).ok()?.keys.join(" "), String::new()),
-    })
+    let (message, body) = peek(body).await?;
+    // An invalid message is recorded without names. The service then reports it.
+    let (name, subject) = names(message.into()).unwrap_or_default();
+    Ok((Object { kind, name, subject }, body))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use types::access::{Access, Client, ClientRole};
 use types::{ClientId, Cluster, ClusterId, ClusterSpec, NodeId, Timestamp};
 
 use super::*;
+use crate::rpcs::ANYONE;
 
 /// The file with the table, between these two lines.
 const DOC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/rpcs.md");
@@ -18,15 +19,15 @@ const END: &str = "<!-- end of the rpc table -->\n";
 
 #[test]
 fn every_rpc_has_exactly_one_rule() {
-    let rules: BTreeSet<&str> = RULES.iter().map(|(path, _)| *path).collect();
-    let rpcs: BTreeSet<&str> = proto::RPCS.iter().copied().collect();
+    let rules: BTreeSet<&str> = rules().map(|(path, _)| path).collect();
+    let rpcs: BTreeSet<&str> = proto::rpc_paths().collect();
     assert_eq!(rules, rpcs);
-    assert_eq!(RULES.len(), rules.len(), "two rules for one RPC");
+    assert_eq!(TABLE.len(), rules.len(), "two rules for one RPC");
 }
 
 #[test]
 fn only_ca_rpcs_are_public() {
-    for (path, callers) in RULES {
+    for (path, callers) in rules() {
         let open = callers.contains(&Caller::Anyone);
         assert_eq!(open, path.starts_with("/swarm.ca.v1.Ca/"), "{path}");
     }
@@ -35,7 +36,7 @@ fn only_ca_rpcs_are_public() {
 #[test]
 fn workers_and_users_cannot_call_each_others_rpcs() {
     let users = [Caller::Local, Caller::Operator, Caller::Reader];
-    for (path, callers) in RULES.iter().filter(|(_, callers)| *callers != ANYONE) {
+    for (path, callers) in rules().filter(|(_, callers)| *callers != ANYONE) {
         let is_users = users.iter().any(|user| callers.contains(user));
         assert!(!is_users || !callers.contains(&Caller::Worker), "{path}");
         let method = path.strip_prefix("/swarm.control.v1.Control/");
@@ -53,7 +54,7 @@ fn workers_and_users_cannot_call_each_others_rpcs() {
 
 #[test]
 fn callers_with_write_access_can_read() {
-    for (path, callers) in RULES {
+    for (path, callers) in rules() {
         let may = |caller| callers.contains(&caller);
         assert!(!may(Caller::Reader) || may(Caller::Operator), "{path}");
         assert!(!may(Caller::Operator) || may(Caller::Local), "{path}");

@@ -123,7 +123,7 @@ async fn recovered_at(tls: &Tls, addr: String) -> Option<u64> {
     let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
     let mut client = CaClient::new(channel.ok()?);
     let root = client.get_root_certificate(GetRootCertificateRequest {});
-    Some(root.await.ok()?.into_inner().recovered_at)
+    Some(root.await.ok()?.recovered_at)
 }
 
 #[cfg(test)]

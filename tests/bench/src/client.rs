@@ -32,11 +32,11 @@ pub(crate) fn poll_interval(start: Instant) -> Duration {
 /// A client with its own async runtime.
 pub(crate) struct Client {
     runtime: tokio::runtime::Runtime,
-    control: ControlClient<Channel>,
+    control: ControlClient,
 }
 
 /// Connects to a daemon's socket.
-pub(crate) async fn connect(socket: PathBuf) -> Result<ControlClient<Channel>> {
+pub(crate) async fn connect(socket: PathBuf) -> Result<ControlClient> {
     channel(socket).await.map(ControlClient::new)
 }
 
@@ -102,9 +102,9 @@ impl Client {
 
     /// Creates a service, with a timeout.
     pub(crate) fn try_create(&mut self, spec: ServiceSpec, limit: Duration) -> Result<()> {
-        let mut request = tonic::Request::new(creation(spec));
-        request.set_timeout(limit);
-        let call = self.control.create_service(request);
+        let timeout = format!("{}m", limit.as_millis()).parse()?;
+        let control = self.control.clone().with_metadata("grpc-timeout", timeout);
+        let call = control.create_service(creation(spec));
         self.runtime.block_on(async { tokio::time::timeout(limit, call).await })??;
         Ok(())
     }
@@ -115,7 +115,7 @@ impl Client {
         self.wait("an update", |client| {
             let key = spec.name.clone();
             let found = client.control.get_service(GetServiceRequest { key });
-            let view = client.runtime.block_on(found)?.into_inner().service;
+            let view = client.runtime.block_on(found)?.service;
             let service = view.and_then(|view| view.service).context("a service")?;
             let CreateServiceRequest { spec, image } = creation(spec.clone());
             let update = client.control.update_service(UpdateServiceRequest {
@@ -143,7 +143,7 @@ impl Client {
     pub(crate) fn tasks(&mut self, service: &str) -> Result<Vec<Task>> {
         let services = if service.is_empty() { vec![] } else { vec![service.to_owned()] };
         let request = ListTasksRequest { services, nodes: vec![], filters: vec![] };
-        Ok(self.runtime.block_on(self.control.list_tasks(request))?.into_inner().tasks)
+        Ok(self.runtime.block_on(self.control.list_tasks(request))?.tasks)
     }
 
     /// Number of nodes in state READY.
@@ -154,14 +154,14 @@ impl Client {
         let state = |view: &proto::control::NodeView| {
             view.node.as_ref().and_then(|node| node.status.as_ref()).map(|status| status.state())
         };
-        Ok(response.into_inner().nodes.iter().filter(|view| state(view) == Some(ready)).count())
+        Ok(response.nodes.iter().filter(|view| state(view) == Some(ready)).count())
     }
 
     /// ID of the node with this hostname.
     pub(crate) fn node_id(&mut self, hostname: &str) -> Result<String> {
         let response =
             self.runtime.block_on(self.control.list_nodes(ListNodesRequest::default()))?;
-        let mut nodes = response.into_inner().nodes.into_iter().filter_map(|view| view.node);
+        let mut nodes = response.nodes.into_iter().filter_map(|view| view.node);
         let node = nodes.find(|node| {
             node.description.as_ref().is_some_and(|description| description.hostname == hostname)
         });
@@ -173,7 +173,7 @@ impl Client {
         self.wait(&format!("{count} tasks of {service}"), |client| {
             let request = GetServiceRequest { key: service.to_owned() };
             let response = client.runtime.block_on(client.control.get_service(request))?;
-            let view = response.into_inner().service.context("the service is there")?;
+            let view = response.service.context("the service is there")?;
             Ok(view.running_tasks == count)
         })
     }

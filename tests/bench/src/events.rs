@@ -10,9 +10,9 @@ use harness::{Node, Programs};
 use proto::control::{CreateConfigRequest, RemoveConfigRequest};
 use proto::events::events_client::EventsClient;
 use proto::events::{WatchRequest, WatchResponse};
+use proto::rpc::Streaming;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
-use tonic::Streaming;
 
 use crate::client::{channel, connect};
 use crate::results::Results;
@@ -44,7 +44,7 @@ async fn readers(node: &Node) -> Result<f64> {
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
         let mut client = EventsClient::new(channel(node.socket()).await?);
-        let events = client.watch(WatchRequest::default()).await?.into_inner();
+        let events = client.watch(WatchRequest::default()).await?;
         readers.spawn(read(events, Arc::clone(&received)));
     }
     let with = change(node).await?;

@@ -128,7 +128,7 @@ fn duration(log_dir: &Path) -> Result<Duration> {
         ensure!(record.text.len() + 1 == LINE_BYTES, "a line was changed");
         first.get_or_insert(record.timestamp_ns);
         last = record.timestamp_ns;
-        count = count + 1;
+        count += 1;
     }
     let expected = FILE_BYTES / LINE_BYTES * REPEATS;
     ensure!(count == expected, "{count} of {expected} lines were logged");

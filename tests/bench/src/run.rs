@@ -144,7 +144,7 @@ pub(crate) fn program() -> objects::ContainerSpec {
 /// Sends requests for many containers, whose names are numbers.
 pub(crate) struct Local {
     runtime: tokio::runtime::Runtime,
-    client: LocalContainersClient<Channel>,
+    client: LocalContainersClient,
 }
 
 impl Local {
@@ -181,7 +181,7 @@ impl Local {
     fn each<F>(
         &self,
         count: usize,
-        request: impl Fn(LocalContainersClient<Channel>, String) -> F,
+        request: impl Fn(LocalContainersClient, String) -> F,
     ) -> Result<()>
     where
         F: Future<Output = Result<(), tonic::Status>> + Send + 'static,

@@ -189,10 +189,8 @@ async fn agent(
     let channel = Endpoint::from_static("http://manager").connect_with_connector_lazy(connect);
     let messages =
         ReceiverStream::new(messages).map(|message| AgentMessage { message: Some(message) });
-    let mut request = Request::new(messages);
-    request.metadata_mut().insert("node", number.into());
-    let mut client = DispatcherClient::new(channel);
-    let mut incoming = client.session(request).await?.into_inner();
+    let client = DispatcherClient::new(channel).with_metadata("node", number.into());
+    let mut incoming = client.session(messages).await?;
     while incoming.message().await?.is_some() {}
     Ok(())
 }

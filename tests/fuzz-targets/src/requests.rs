@@ -8,8 +8,7 @@ use types::{ClusterSpec, Node, NodeSpec, Service, ServiceSpec, Task, TaskStatus}
 /// selects the RPC.
 pub(crate) fn rpc_request(data: &[u8]) {
     let (path, body) = split(data);
-    let decoded = proto::decode_request(path, body).expect("the path is that of an RPC");
-    if decoded.is_ok() {
+    if proto::is_valid_request(path, body).expect("the path is that of an RPC") {
         convert(path, body);
     }
 }
@@ -17,12 +16,13 @@ pub(crate) fn rpc_request(data: &[u8]) {
 fn split(data: &[u8]) -> (&'static str, &[u8]) {
     let end = data.iter().position(|byte| *byte == 0);
     if let Some((name, body)) = end.map(|end| (&data[..end], &data[end + 1..]))
-        && let Some(path) = proto::RPCS.iter().find(|path| path.as_bytes() == name)
+        && let Some(path) = proto::rpc_paths().find(|path| path.as_bytes() == name)
     {
         return (path, body);
     }
     let (first, body) = data.split_first().unwrap_or((&0, &[]));
-    (proto::RPCS[usize::from(*first) % proto::RPCS.len()], body)
+    let path = proto::rpc_paths().cycle().nth(usize::from(*first));
+    (path.expect("there are RPCs"), body)
 }
 
 fn decode<T: Message + Default>(body: &[u8]) -> T {

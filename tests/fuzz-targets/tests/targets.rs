@@ -45,7 +45,7 @@ fn corpus_is_complete_and_accepted() {
 #[test]
 fn every_rpc_is_in_the_corpus() {
     let files = files("rpc_request");
-    for path in proto::RPCS {
+    for path in proto::rpc_paths() {
         let prefix = [path.as_bytes(), &[0]].concat();
         assert!(
             files.iter().any(|file| file.starts_with(&prefix)),

@@ -48,8 +48,8 @@ impl Quality {
             if settings.dice % 100 >= settings.loss || delay + pause >= DELAY_MAX {
                 return delay;
             }
-            delay = delay + pause;
-            pause = pause * 2;
+            delay += pause;
+            pause *= 2;
         }
     }
 }

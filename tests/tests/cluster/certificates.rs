@@ -22,13 +22,13 @@ const TIMING: RaftTiming =
 
 async fn view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
     let response = machine.control().await?.get_cluster(GetClusterRequest {}).await?;
-    Ok(response.into_inner().cluster.unwrap_or_default())
+    Ok(response.cluster.unwrap_or_default())
 }
 
 async fn rotate(machine: &Machine, only_skip: bool) -> anyhow::Result<control::ClusterView> {
     let request = RotateRootRequest { only_skip, ..RotateRootRequest::default() };
     let response = machine.control().await?.rotate_root(request).await?;
-    Ok(response.into_inner().cluster.unwrap_or_default())
+    Ok(response.cluster.unwrap_or_default())
 }
 
 /// Waits until `count` nodes only trust a new root.

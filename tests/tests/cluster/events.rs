@@ -26,8 +26,7 @@ async fn record(
         since: u64::from(after.is_none()),
         ..WatchRequest::default()
     };
-    let mut batches =
-        EventsClient::new(manager.clone()).watch_audit(request).await.unwrap().into_inner();
+    let mut batches = EventsClient::new(manager.clone()).watch_audit(request).await.unwrap();
     let mut events = vec![];
     while let Some(batch) = batches.message().await.unwrap() {
         assert_eq!(batch.missed, 0);

@@ -53,7 +53,7 @@ async fn every_manager_accepts_service_commands() {
             options: Some(logs::LogOptions::default()),
         };
         let response = machine.control().await.unwrap().service_logs(request).await;
-        let mut batches = response.unwrap().into_inner();
+        let mut batches = response.unwrap();
         let mut lines = 0;
         while let Some(batch) = batches.message().await.unwrap() {
             assert_eq!(batch.incomplete, Vec::<String>::new(), "through {}", machine.name);

@@ -6,13 +6,12 @@ use futures::future::join_all;
 use proto::control::GetServiceRequest;
 use swarm_tests::cluster::{Cluster, eventually};
 use test_machine::short_or_long;
-use tonic::Request;
 
 const WRITERS: usize = 6;
 const FAILED_WRITES_MAX: usize = 50;
 
-fn get(name: &str) -> Request<GetServiceRequest> {
-    Request::new(GetServiceRequest { key: name.to_owned() })
+fn get(name: &str) -> GetServiceRequest {
+    GetServiceRequest { key: name.to_owned() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,7 +50,7 @@ async fn objects_are_found_at_once_through_other_managers() {
     cluster.machines[2].power_off().await;
     let control = cluster.machines[0].control().await.unwrap();
     let has_age = async || {
-        let response = control.clone().get_service(get("last")).await?;
+        let response = control.get_service(get("last")).response().await?;
         let age = response.metadata().get(proto::AGE_KEY);
         ensure!(age.is_some_and(|age| age != "0"), "the age is {age:?}");
         Ok(())
@@ -59,10 +58,8 @@ async fn objects_are_found_at_once_through_other_managers() {
     eventually("the age of the data", has_age).await.unwrap();
     let missing = control.clone().get_service(get("new")).await.unwrap_err();
     assert!(missing.metadata().contains_key(proto::AGE_KEY), "{missing}");
-    let mut request = get("last");
-    let headers = request.metadata_mut();
-    headers.insert(proto::STALE_KEY, "true".parse().unwrap());
-    let response = control.clone().get_service(request).await.unwrap();
+    let stale = control.with_metadata(proto::STALE_KEY, "true".parse().unwrap());
+    let response = stale.get_service(get("last")).response().await.unwrap();
     assert!(!response.metadata().contains_key(proto::AGE_KEY));
     cluster.shutdown().await;
 }

@@ -26,7 +26,7 @@ pub(crate) async fn roots(machine: &Machine) -> RootBundle {
     let stranger = bootstrap_channel(&machine.advertise_addr().unwrap()).await;
     let response =
         CaClient::new(stranger.unwrap()).get_root_certificate(GetRootCertificateRequest {}).await;
-    RootBundle::from_pem(response.unwrap().into_inner().bundle_pem).unwrap()
+    RootBundle::from_pem(response.unwrap().bundle_pem).unwrap()
 }
 
 /// A client without a certificate.
@@ -46,7 +46,7 @@ pub(crate) async fn try_join(machine: &Machine, token: &str) -> Result<Identity,
         ..Default::default()
     };
     let issued = CaClient::new(stranger(machine).await).issue_node_certificate(request).await?;
-    let chain = issued.into_inner().chain_pem;
+    let chain = issued.chain_pem;
     Ok(Identity::new(key, &chain, roots).unwrap())
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn client(machine: &Machine, name: &str, role: ClientRole) -> C
         ..Default::default()
     };
     let mut control = machine.control().await.unwrap();
-    let response = control.create_client(request).await.unwrap().into_inner();
+    let response = control.create_client(request).await.unwrap();
     let roots = RootBundle::from_pem(response.root_cert_pem).unwrap();
     ClientCredential::new(key, &response.certificate_pem, roots).unwrap()
 }

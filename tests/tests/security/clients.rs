@@ -22,11 +22,11 @@ async fn only_operators_see_join_tokens() {
         let credential = client(machine, &role.to_string(), role).await;
         let mut control = ControlClient::new(as_client(&credential, machine).await);
         let response = control.get_cluster(GetClusterRequest {}).await.unwrap();
-        let view = response.into_inner().cluster.unwrap();
+        let view = response.cluster.unwrap();
         assert_eq!(view.worker_token.is_empty(), !sees, "{role}");
         assert_eq!(view.manager_token.is_empty(), !sees, "{role}");
         let response = control.list_join_tokens(ListJoinTokensRequest {}).await;
-        let tokens = response.unwrap().into_inner().tokens;
+        let tokens = response.unwrap().tokens;
         assert_eq!(tokens.len(), 1);
         assert_eq!(tokens[0].token.is_empty(), !sees, "{role}");
         let rotated = control.rotate_join_token(RotateJoinTokenRequest::default()).await;
@@ -43,7 +43,7 @@ async fn revocation_closes_client_connections() {
     let credential = client(machine, "ci", ClientRole::Operator).await;
     let mut control = ControlClient::new(as_client(&credential, machine).await);
     let watch = WatchServiceRequest { key: "web".to_owned() };
-    let mut progress = control.watch_service(watch).await.unwrap().into_inner();
+    let mut progress = control.watch_service(watch).await.unwrap();
     progress.message().await.unwrap().unwrap();
     let key = "ci".to_owned();
     let mut local = machine.control().await.unwrap();

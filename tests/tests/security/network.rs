@@ -109,7 +109,7 @@ async fn revoked_and_used_tokens_are_rejected() {
             node: String::new(),
         };
         let made = control.create_join_token(request).await.unwrap();
-        made.into_inner().token.unwrap().token
+        made.token.unwrap().token
     };
     let once = create("once", None, Some(1)).await;
     let brief = create("brief", Some(1_000_000_000), None).await;

@@ -1,7 +1,7 @@
 //! Calls every RPC in every role on a real manager, and compares the result with the documentation.
 
 use swarm_tests::cluster::Cluster;
-use swarmd::authorize::RULES;
+use swarmd::authorize::rules;
 use tonic::Code;
 use tonic::transport::Channel;
 use transport::authorize::Caller;
@@ -30,8 +30,8 @@ async fn every_rpc_is_authorized_for_every_caller() {
     ];
     assert_eq!(callers.len(), Caller::ALL.len());
     let mut wrong = vec![];
-    for path in proto::RPCS.iter().copied() {
-        let (_, allowed) = RULES.iter().find(|(rule, _)| *rule == path).unwrap();
+    for path in proto::rpc_paths() {
+        let (_, allowed) = rules().find(|(rule, _)| *rule == path).unwrap();
         for (caller, channel) in &callers {
             let is_allowed = is_authorized(channel, path).await;
             if is_allowed != allowed.contains(caller) {

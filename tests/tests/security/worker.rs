@@ -10,11 +10,12 @@ use proto::dispatcher::{self as wire, agent_message, assignment_change, manager_
 use proto::logs::log_broker_client::LogBrokerClient;
 use proto::logs::{self, broker_message};
 use proto::objects;
+use proto::rpc::Streaming;
 use swarm_tests::cluster::{Cluster, TIMEOUT};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
 use tonic::transport::Channel;
-use tonic::{Code, Streaming};
 use types::{NodeRole, Task, TaskState};
 
 use crate::caller::{as_node, call, join};
@@ -39,7 +40,7 @@ async fn workers_can_only_call_worker_rpcs() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let identity = join(&cluster, NodeRole::Worker).await;
     let channel = as_node(&identity, &cluster.machines[0]).await;
-    let others = proto::RPCS.iter().filter(|path| !ATTACKED_BELOW.contains(path));
+    let others = proto::rpc_paths().filter(|path| !ATTACKED_BELOW.contains(path));
     for path in others {
         let refused = call(&channel, path, &[]).await;
         let status = refused.expect_err(path);
@@ -60,7 +61,7 @@ async fn renewal_cannot_change_node_or_role() {
     let key = identity::PrivateKey::generate().unwrap();
     let request =
         IssueNodeCertificateRequest { csr_pem: key.csr_pem().unwrap(), ..Default::default() };
-    let issued = client.issue_node_certificate(request).await.unwrap().into_inner();
+    let issued = client.issue_node_certificate(request).await.unwrap();
     assert_eq!(issued.node_id, identity.node_id().to_string());
     assert_eq!(issued.role(), objects::NodeRole::Worker);
     // An invalid token gives it no other role.
@@ -117,7 +118,7 @@ impl Session {
         orders.send(wrap(message)).await.unwrap();
         let mut client = DispatcherClient::new(channel.clone());
         let received = client.session(ReceiverStream::new(messages)).await;
-        Self { orders, received: received.unwrap().into_inner() }
+        Self { orders, received: received.unwrap() }
     }
 
     async fn report(&self, sequence: u64, task: &Task, state: TaskState) {
@@ -229,7 +230,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     let identity = join(&cluster, NodeRole::Worker).await;
     let mut broker = LogBrokerClient::new(as_node(&identity, machine).await);
     let (lines, messages) = mpsc::channel(16);
-    let mut orders = broker.publish(ReceiverStream::new(messages)).await.unwrap().into_inner();
+    let mut orders = broker.publish(ReceiverStream::new(messages)).await.unwrap();
     // It has no subscription, so it guesses their IDs.
     for number in 0..32 {
         let forged = |task: &Task| logs::LogLine {
@@ -254,7 +255,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
         options: Some(logs::LogOptions::default()),
     };
     let mut control = machine.control().await.unwrap();
-    let mut shown = control.service_logs(request).await.unwrap().into_inner();
+    let mut shown = control.service_logs(request).await.unwrap();
     while let Some(batch) = shown.message().await.unwrap() {
         assert!(batch.lines.iter().all(|line| line.line != b"forged"));
     }

@@ -52,7 +52,7 @@ pub struct AnnouncementService(watch::Sender<Announcement>);
 impl AnnouncementService {
     /// Forwards announcements to the agent and others.
     #[must_use]
-    pub fn server(announcements: watch::Sender<Announcement>) -> NodeServer<Self> {
+    pub fn server(announcements: watch::Sender<Announcement>) -> NodeServer {
         NodeServer::new(Self(announcements))
     }
 }

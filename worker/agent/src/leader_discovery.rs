@@ -12,12 +12,13 @@ use failure::Backoff;
 use proto::dispatcher as wire;
 use proto::dispatcher::dispatcher_client::DispatcherClient;
 use proto::dispatcher::{agent_message, manager_message};
+use proto::rpc::Streaming;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 use types::{System, Timestamp};
 
 use crate::{DialError, ManagerDialer};
@@ -155,10 +156,9 @@ async fn open(
     let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
     let message = wire::AgentMessage { message: Some(agent_message::Message::Register(register)) };
     outgoing.try_send(message).expect("a new queue has capacity");
-    let mut client =
+    let client =
         DispatcherClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut incoming =
-        client.session(ReceiverStream::new(queue)).await.map_err(refused)?.into_inner();
+    let mut incoming = client.session(ReceiverStream::new(queue)).await.map_err(refused)?;
     let first = incoming.message().await.map_err(refused)?.and_then(|m| m.message);
     let Some(manager_message::Message::Started(started)) = first else {
         return Err(Failure::Protocol);

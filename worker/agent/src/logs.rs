@@ -43,8 +43,8 @@ pub(crate) async fn publish(channel: Channel, tasks: Tasks, own: NodeId) -> Infa
 
 async fn publish_once(channel: Channel, tasks: &Tasks, own: NodeId) -> Result<(), tonic::Status> {
     let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
-    let mut client = LogBrokerClient::new(channel);
-    let mut incoming = client.publish(ReceiverStream::new(queue)).await?.into_inner();
+    let client = LogBrokerClient::new(channel);
+    let mut incoming = client.publish(ReceiverStream::new(queue)).await?;
     let mut running = JoinSet::new();
     let mut subscriptions: BTreeMap<String, (AbortHandle, Arc<Semaphore>)> = BTreeMap::new();
     loop {

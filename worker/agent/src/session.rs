@@ -6,6 +6,7 @@ use std::time::Duration;
 use background::joined;
 use executor::{ConnectedContainers, DeadPeers, Executor, NodeNetworks};
 use proto::dispatcher::{self as wire, agent_message, manager_message};
+use proto::rpc::Streaming;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -146,7 +147,7 @@ struct Session<'a> {
 impl Session<'_> {
     async fn hold(
         &mut self,
-        mut incoming: tonic::Streaming<wire::ManagerMessage>,
+        mut incoming: Streaming<wire::ManagerMessage>,
         shutdown: &CancellationToken,
     ) -> Ended {
         let tasks = self.context.tasks.clone();
@@ -415,10 +416,7 @@ impl Session<'_> {
         self.send(agent_message::Message::DeadPeers(wire::DeadPeers { node_ids }))
     }
 
-    async fn send_disconnect(
-        &mut self,
-        mut incoming: tonic::Streaming<wire::ManagerMessage>,
-    ) -> Ended {
+    async fn send_disconnect(&mut self, mut incoming: Streaming<wire::ManagerMessage>) -> Ended {
         let leaving = self.context.leaving.is_cancelled();
         let disconnect = wire::Disconnect { leaving };
         let sent = self.send(agent_message::Message::Disconnect(disconnect));

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use failure::chain;
+use proto::rpc::{Responses, streamed};
 use proto::volumes::volume_transfer_server::VolumeTransfer;
 use proto::volumes::{ReadVolumesRequest, ReadVolumesResponse};
 use tokio::runtime::Handle;
@@ -27,12 +28,10 @@ type Chunk = Result<ReadVolumesResponse, Status>;
 /// The server must add the [`NodeId`] of the caller to the extensions of each request.
 #[boxed::future]
 impl VolumeTransfer for VolumeMoves {
-    type ReadVolumesStream = ReceiverStream<Chunk>;
-
     async fn read_volumes(
         &self,
         request: Request<ReadVolumesRequest>,
-    ) -> Result<Response<Self::ReadVolumesStream>, Status> {
+    ) -> Result<Response<Responses<ReadVolumesResponse>>, Status> {
         let caller = request.extensions().get::<NodeId>().copied();
         let id = request.get_ref().move_id;
         let order =
@@ -58,7 +57,7 @@ impl VolumeTransfer for VolumeMoves {
         };
         let thread = std::thread::Builder::new().name("volume move".to_owned());
         thread.spawn(send).map_err(|error| Status::resource_exhausted(error.to_string()))?;
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(streamed(ReceiverStream::new(stream)))
     }
 }
 

@@ -33,7 +33,7 @@ impl VolumeMoves {
         })?;
         let mut client = VolumeTransferClient::new(channel);
         let response = client.read_volumes(ReadVolumesRequest { move_id: id }).await;
-        let mut messages = response.map_err(|status| status.message().to_owned())?.into_inner();
+        let mut messages = response.map_err(|status| status.message().to_owned())?;
 
         let (feed, input) = chunk_channel();
         let receiving = on_thread(move || incoming.receive(BufReader::new(input)));

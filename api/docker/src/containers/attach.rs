@@ -73,7 +73,7 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
 
 async fn open(target: &Target, start: StartAttach) -> Result<Session, Error> {
     let (requests, stream) = session::requests(Part::Attach(start));
-    let responses = target.client().attach(target.request(stream)).await?.into_inner();
+    let responses = target.client().attach(stream).await?;
     Ok(Session { requests, responses })
 }
 

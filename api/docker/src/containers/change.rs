@@ -35,14 +35,14 @@ pub(crate) async fn stop(mut request: Request) -> Answer {
     if target.local.is_some() {
         return done(target.containers().stop(target.own_key()?, options).await?);
     }
-    let stop = target.request(StopRequest {
+    let stop = StopRequest {
         signal: options.signal.map(Signal::number),
         grace_period: options
             .grace
             .map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
-    });
+    };
     let stopped = target.client().stop(stop).await;
-    done(stopped.map_err(|status| refusal(&target, status))?.into_inner().was_running)
+    done(stopped.map_err(|status| refusal(&target, status))?.was_running)
 }
 
 pub(crate) async fn restart(mut request: Request) -> Answer {
@@ -59,7 +59,7 @@ pub(crate) async fn kill(mut request: Request) -> Answer {
         target.containers().kill(target.own_key()?, signal).await?;
         return done(true);
     }
-    let kill = target.request(KillRequest { signal: signal.number() });
+    let kill = KillRequest { signal: signal.number() };
     target.client().kill(kill).await.map_err(|status| refusal(&target, status))?;
     done(true)
 }

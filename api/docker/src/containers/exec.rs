@@ -134,10 +134,8 @@ impl Run {
             has_input,
             is_detached: false,
         }));
-        let mut request = target.request(stream);
         let id = MetadataValue::try_from(id.as_str()).expect("IDs are hexadecimal digits");
-        request.metadata_mut().insert(EXEC_KEY, id);
-        let started = target.client().exec(request).await?;
+        let started = target.client().with_metadata(EXEC_KEY, id).exec(stream).response().await?;
         let pid = started.metadata().get(PID_KEY);
         if let Some(pid) = pid.and_then(|pid| pid.to_str().ok()?.parse().ok()) {
             self.0.pid.get_or_init(|| pid);

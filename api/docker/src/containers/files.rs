@@ -53,13 +53,8 @@ pub(crate) async fn describe(mut request: Request) -> Answer {
 }
 
 async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
-    let request = target.request(GetFileRequest { path });
-    let file = target
-        .client()
-        .get_file(request)
-        .await
-        .map_err(|status| renamed(target, status))?
-        .into_inner();
+    let request = GetFileRequest { path };
+    let file = target.client().get_file(request).await.map_err(|status| renamed(target, status))?;
     let stat = json!({
         "name": file.name,
         "size": file.size,
@@ -99,12 +94,12 @@ pub(crate) async fn read(mut request: Request) -> Answer {
     let stat = stat(&target, path.clone()).await?;
     // Docker gives the files below the root their absolute paths.
     let is_root = path.bytes().all(|byte| byte == b'/');
-    let request = target.request(ReadFilesRequest {
+    let request = ReadFilesRequest {
         path,
         name: if is_root { "/" } else { "" }.to_owned(),
         ..ReadFilesRequest::default()
-    });
-    let parts = target.client().read_files(request).await?.into_inner();
+    };
+    let parts = target.client().read_files(request).await?;
     let mut response = archive("application/x-tar", parts.map_ok(|part| part.data)).await?;
     response.headers_mut().insert(PATH_STAT, stat);
     Ok(response)
@@ -141,7 +136,7 @@ pub(crate) async fn write(mut request: Request) -> Answer {
     };
     let (parts, receiver) = mpsc::channel(1);
     let all = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
-    let all = target.request(all.map(|part| WriteFilesRequest { part: Some(part) }));
+    let all = all.map(|part| WriteFilesRequest { part: Some(part) });
     let mut body = request.body.into_data_stream();
     let received = async move {
         let mut is_empty = true;
@@ -169,8 +164,8 @@ pub(crate) async fn write(mut request: Request) -> Answer {
 
 pub(crate) async fn changes(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    let request = target.request(ListChangesRequest {});
-    let mut parts = target.client().list_changes(request).await?.into_inner();
+    let request = ListChangesRequest {};
+    let mut parts = target.client().list_changes(request).await?;
     let mut changes = vec![];
     while let Some(part) = parts.message().await? {
         // The numbers of the kinds are those of Docker.
@@ -186,8 +181,8 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
 pub(crate) async fn export(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let Ok(containers) = here(&target).await else {
-        let request = target.request(ExportRequest { key: target.id.to_string() });
-        let parts = target.files_client().export(request).await?.into_inner();
+        let request = ExportRequest { key: target.id.to_string() };
+        let parts = target.files_client().export(request).await?;
         return archive("application/octet-stream", parts.map_ok(|part| part.data)).await;
     };
     let parts = containers.export(target.id.as_str()).await?;
@@ -225,7 +220,7 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
 
 /// Returns the ID of the image, which stays on the node of the task.
 async fn commit_on_its_node(target: &Target, commit: Commit) -> Result<String, Error> {
-    let request = target.request(CommitRequest {
+    let request = CommitRequest {
         key: target.id.to_string(),
         healthcheck: commit.healthcheck.as_ref().map(Into::into),
         image: commit.image,
@@ -233,9 +228,9 @@ async fn commit_on_its_node(target: &Target, commit: Commit) -> Result<String, E
         message: commit.message,
         changes: commit.changes,
         pause: commit.pause,
-    });
+    };
     let response = target.files_client().commit(request).await?;
-    Ok(response.into_inner().image_id)
+    Ok(response.image_id)
 }
 
 #[cfg(test)]

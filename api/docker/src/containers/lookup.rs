@@ -7,8 +7,10 @@ use proto::CONTAINER_KEY;
 use proto::containers::InspectRequest;
 use proto::containers::containers_client::ContainersClient;
 use proto::local::local_containers_client::LocalContainersClient;
+use proto::rpc;
 use serde::Deserialize;
 use tonic::metadata::MetadataValue;
+use tower::ServiceExt as _;
 use transport::authorize::{Caller, Origin};
 use types::{Labels, LogDriver, TaskId};
 use worker_api::containers::{Containers, LocalContainer, container_id};
@@ -141,30 +143,35 @@ impl Target {
         &self.api.machine.containers
     }
 
-    pub(super) fn client(&self) -> ContainersClient<Router> {
-        let client = ContainersClient::new(self.api.containers.router.clone());
+    pub(super) fn client(&self) -> ContainersClient {
+        let client = ContainersClient::new(self.channel());
         client.max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// A client for `Commit` and `Export` on another node.
-    pub(super) fn files_client(&self) -> LocalContainersClient<Router> {
-        let client = LocalContainersClient::new(self.api.containers.router.clone());
+    pub(super) fn files_client(&self) -> LocalContainersClient {
+        let client = LocalContainersClient::new(self.channel());
         client.max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// A request to this container.
-    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(message);
-        let id = MetadataValue::try_from(self.id.as_str()).expect("IDs are visible ASCII");
-        request.metadata_mut().insert(CONTAINER_KEY, id);
-        request.extensions_mut().insert(self.origin);
-        request
+    /// A channel whose requests go to this container, on behalf of the caller.
+    fn channel(&self) -> rpc::Channel {
+        let id = http::HeaderValue::try_from(self.id.as_str()).expect("IDs are visible ASCII");
+        let origin = self.origin;
+        let router = self.api.containers.router.clone();
+        rpc::Channel::new(router.map_request(
+            move |mut request: http::Request<tonic::body::Body>| {
+                request.headers_mut().insert(CONTAINER_KEY, id.clone());
+                request.extensions_mut().insert(origin);
+                request
+            },
+        ))
     }
 
     /// Docker's document for the container.
     pub(super) async fn document(&self, with_size: bool) -> Result<String, Error> {
-        let request = self.request(InspectRequest { with_size });
-        Ok(self.client().inspect(request).await?.into_inner().json)
+        let request = InspectRequest { with_size };
+        Ok(self.client().inspect(request).await?.json)
     }
 
     pub(super) async fn describe(&self) -> Result<Described, Error> {

@@ -127,8 +127,8 @@ pub(super) async fn log_parts(
             })
             .boxed());
     }
-    let request = target.request(ReadLogsRequest { options: Some(options.into()) });
-    let batches = target.client().read_logs(request).await?.into_inner();
+    let request = ReadLogsRequest { options: Some(options.into()) };
+    let batches = target.client().read_logs(request).await?;
     let parts = batches.map(move |batch| {
         let lines = match batch {
             Ok(batch) => batch.lines,
@@ -163,8 +163,8 @@ pub(super) async fn log_parts(
 pub(crate) async fn top(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let ps_args = request.query.get("ps_args").split_whitespace().map(str::to_owned).collect();
-    let request = target.request(ListProcessesRequest { ps_args });
-    let list = target.client().list_processes(request).await?.into_inner();
+    let request = ListProcessesRequest { ps_args };
+    let list = target.client().list_processes(request).await?;
     target.report("top", &[]).await;
     let processes: Vec<_> = list.processes.into_iter().map(|process| process.values).collect();
     ok(&json!({"Titles": list.titles, "Processes": processes}))
@@ -181,9 +181,9 @@ pub(crate) async fn statistics(mut request: Request) -> Answer {
     let described = target.describe().await?;
     let mut previous = Statistics::of_stopped(described.id, described.name);
     let interval = u64::try_from(STATISTICS_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
-    let watched = target.request(WatchStatisticsRequest { containers: vec![], interval });
+    let watched = WatchStatisticsRequest { containers: vec![], interval };
     let responses = match target.client().watch_statistics(watched).await {
-        Ok(responses) => responses.into_inner(),
+        Ok(responses) => responses,
         Err(status) if [Code::NotFound, Code::FailedPrecondition].contains(&status.code()) => {
             return ok(&previous);
         }
@@ -224,8 +224,8 @@ pub(crate) async fn wait(mut request: Request) -> Answer {
             let exit = target.containers().wait_local(target.id.as_str(), own).await?;
             return Ok::<_, Error>(exit.code);
         }
-        let request = target.request(WaitRequest { condition: remote.into() });
-        Ok(target.client().wait(request).await?.into_inner().exit_code)
+        let request = WaitRequest { condition: remote.into() };
+        Ok(target.client().wait(request).await?.exit_code)
     };
     let mut ended = ended.boxed();
     if let Some(code) = (&mut ended).now_or_never() {

@@ -9,11 +9,12 @@ use proto::containers::exec_response::Response as Event;
 use proto::containers::{
     CloseInput, DetachExec, ExecRequest, ExecResponse, ExecResult, TerminalSize,
 };
+use proto::rpc::Streaming;
 use syntax::detach_keys::DetachKeys;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use crate::Error;
 use crate::frames::{self, Stream};

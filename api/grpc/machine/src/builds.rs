@@ -16,13 +16,14 @@ use proto::builds::build_response::Response as Event;
 use proto::builds::builds_server::Builds;
 use proto::containers::exec_response::Response as ShellEvent;
 use proto::containers::{ExecRequest, ExecResponse};
+use proto::rpc::{Responses, Streaming};
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use worker_api::MachineApi;
 use worker_api::builds::{Builder, Error, KeptCache};
 
-use crate::streams::{Responses, exec, respond};
+use crate::streams::{exec, respond};
 use crate::{ExitCode, TasksOnly, status};
 use client::RemoteClient;
 use delivery::Delivery;
@@ -52,14 +53,10 @@ impl BuildsService {
 
 #[boxed::future]
 impl Builds for BuildsService {
-    type BuildStream = Responses<wire::BuildResponse>;
-    type ShellStream = Responses<ExecResponse>;
-    type ReadStepStream = Responses<wire::ReadStepResponse>;
-
     async fn build(
         &self,
         request: Request<Streaming<wire::BuildRequest>>,
-    ) -> Result<Response<Self::BuildStream>, Status> {
+    ) -> Result<Response<Responses<wire::BuildResponse>>, Status> {
         let builder = self.builder()?;
         let is_local = request.extensions().get::<TasksOnly>().is_none();
         let mut requests = request.into_inner();
@@ -92,7 +89,7 @@ impl Builds for BuildsService {
     async fn shell(
         &self,
         request: Request<Streaming<ExecRequest>>,
-    ) -> Result<Response<Self::ShellStream>, Status> {
+    ) -> Result<Response<Responses<ExecResponse>>, Status> {
         let key = request.metadata().get(SHELL_KEY).and_then(|value| value.to_str().ok());
         let shell = key.and_then(|key| self.shells.take(key));
         let (process, used) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
@@ -107,7 +104,7 @@ impl Builds for BuildsService {
     async fn read_step(
         &self,
         request: Request<wire::ReadStepRequest>,
-    ) -> Result<Response<Self::ReadStepStream>, Status> {
+    ) -> Result<Response<Responses<wire::ReadStepResponse>>, Status> {
         let builder = self.builder()?;
         let key = request
             .get_ref()

@@ -8,13 +8,14 @@ use proto::CONTAINER_KEY;
 use proto::containers as wire;
 use proto::containers::containers_server::Containers as Rpc;
 use proto::logs::{LogLine, LogStream};
+use proto::rpc::{Responses, Streaming};
 use tokio::time::{MissedTickBehavior, interval};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use types::container_spec::Signal;
 use worker_api::containers::{Containers, StatisticsQuery, StopOptions, Usage, WaitCondition};
 
 use crate::status;
-use crate::streams::{ExitCode, Responses, Streams, respond};
+use crate::streams::{ExitCode, Streams, respond};
 
 /// Marks requests of clients that may not control this machine: containers without a service do not exist
 /// for them.
@@ -46,18 +47,10 @@ pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
 
 #[boxed::future]
 impl Rpc for ContainersService {
-    type ExecStream = Responses<wire::ExecResponse>;
-    type AttachStream = Responses<wire::ExecResponse>;
-    type ForwardStream = Responses<wire::ForwardResponse>;
-    type ReadFilesStream = Responses<wire::ReadFilesResponse>;
-    type ListChangesStream = Responses<wire::ListChangesResponse>;
-    type WatchStatisticsStream = Responses<wire::WatchStatisticsResponse>;
-    type ReadLogsStream = Responses<wire::ReadLogsResponse>;
-
     async fn exec(
         &self,
         request: Request<Streaming<wire::ExecRequest>>,
-    ) -> Result<Response<Self::ExecStream>, Status> {
+    ) -> Result<Response<Responses<wire::ExecResponse>>, Status> {
         let key = key(&request)?;
         let exit_code = ExitCode::of(&request);
         let requests = request.into_inner();
@@ -67,7 +60,7 @@ impl Rpc for ContainersService {
     async fn attach(
         &self,
         request: Request<Streaming<wire::ExecRequest>>,
-    ) -> Result<Response<Self::AttachStream>, Status> {
+    ) -> Result<Response<Responses<wire::ExecResponse>>, Status> {
         let key = key(&request)?;
         let exit_code = ExitCode::of(&request);
         let responses = self.streams.attach_client(&key, request.into_inner(), exit_code).await;
@@ -77,7 +70,7 @@ impl Rpc for ContainersService {
     async fn forward(
         &self,
         request: Request<Streaming<wire::ForwardRequest>>,
-    ) -> Result<Response<Self::ForwardStream>, Status> {
+    ) -> Result<Response<Responses<wire::ForwardResponse>>, Status> {
         let key = key(&request)?;
         let responses = self.streams.connect_to_port(&key, request.into_inner()).await;
         responses.map(Response::new)
@@ -95,7 +88,7 @@ impl Rpc for ContainersService {
     async fn read_files(
         &self,
         request: Request<wire::ReadFilesRequest>,
-    ) -> Result<Response<Self::ReadFilesStream>, Status> {
+    ) -> Result<Response<Responses<wire::ReadFilesResponse>>, Status> {
         let key = key(&request)?;
         let responses = self.streams.send_files(key, request.into_inner()).await;
         responses.map(Response::new)
@@ -113,7 +106,7 @@ impl Rpc for ContainersService {
     async fn list_changes(
         &self,
         request: Request<wire::ListChangesRequest>,
-    ) -> Result<Response<Self::ListChangesStream>, Status> {
+    ) -> Result<Response<Responses<wire::ListChangesResponse>>, Status> {
         let responses = self.streams.send_changes(&key(&request)?).await;
         responses.map(Response::new)
     }
@@ -121,7 +114,7 @@ impl Rpc for ContainersService {
     async fn watch_statistics(
         &self,
         request: Request<wire::WatchStatisticsRequest>,
-    ) -> Result<Response<Self::WatchStatisticsStream>, Status> {
+    ) -> Result<Response<Responses<wire::WatchStatisticsResponse>>, Status> {
         let selected = key(&request).ok();
         let tasks_only = request.extensions().get::<TasksOnly>().is_some();
         let request = request.into_inner();
@@ -175,7 +168,7 @@ impl Rpc for ContainersService {
     async fn read_logs(
         &self,
         request: Request<wire::ReadLogsRequest>,
-    ) -> Result<Response<Self::ReadLogsStream>, Status> {
+    ) -> Result<Response<Responses<wire::ReadLogsResponse>>, Status> {
         let key = key(&request)?;
         let options = request.into_inner().options.unwrap_or_default();
         let batches = self.api.logs(&key, options.into()).await.map_err(status::of)?;

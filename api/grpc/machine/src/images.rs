@@ -18,12 +18,13 @@ use proto::daemon::{
     TagImageRequest, TagImageResponse, VerifyImageRequest, VerifyImageResponse, load_response,
     pull_response, push_response,
 };
+use proto::rpc::{Responses, Streaming, streamed};
 use registry::Credentials;
 use signature::PublicKey;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use types::Timestamp;
 use types::image::{Reference, ReferenceError};
 use worker_api::images::{ImageId, Images, ImportChanges, NewSignature, Progress, chunk_channel};
@@ -56,7 +57,7 @@ impl ImagesService {
 fn transfer<T: Send + 'static, F>(
     transfers: &TaskTracker,
     send: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,
-) -> Response<ReceiverStream<Result<T, Status>>>
+) -> Response<Responses<T>>
 where
     F: Future<Output = Result<Option<T>, Status>> + Send + 'static,
 {
@@ -71,7 +72,7 @@ where
             drop(responses.send(last).await);
         }
     });
-    Response::new(ReceiverStream::new(stream))
+    streamed(ReceiverStream::new(stream))
 }
 
 /// Calls the API, and converts its error.
@@ -88,14 +89,10 @@ async fn or_panicked<T>(work: impl Future<Output = Result<T, Status>>) -> Result
 
 #[boxed::future]
 impl Rpc for ImagesService {
-    type PullStream = ReceiverStream<Result<PullResponse, Status>>;
-    type PushStream = ReceiverStream<Result<PushResponse, Status>>;
-    type SaveStream = ReceiverStream<Result<SaveResponse, Status>>;
-
     async fn pull(
         &self,
         request: Request<PullRequest>,
-    ) -> Result<Response<Self::PullStream>, Status> {
+    ) -> Result<Response<Responses<PullResponse>>, Status> {
         let PullRequest { name, credentials } = request.into_inner();
         let name = reference(&name)?;
         let credentials = credentials_of(&credentials)?;
@@ -125,7 +122,7 @@ impl Rpc for ImagesService {
     async fn push(
         &self,
         request: Request<PushRequest>,
-    ) -> Result<Response<Self::PushStream>, Status> {
+    ) -> Result<Response<Responses<PushResponse>>, Status> {
         let PushRequest { name, credentials } = request.into_inner();
         let name = reference(&name)?;
         let credentials = credentials_of(&credentials)?;
@@ -234,7 +231,7 @@ impl Rpc for ImagesService {
     async fn save(
         &self,
         request: Request<SaveRequest>,
-    ) -> Result<Response<Self::SaveStream>, Status> {
+    ) -> Result<Response<Responses<SaveResponse>>, Status> {
         let keys = request.into_inner().keys;
         for key in &keys {
             self.images.resolve(key).map_err(status::of)?;

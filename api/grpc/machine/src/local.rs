@@ -4,6 +4,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use proto::CONTAINER_KEY;
 use proto::local as wire;
 use proto::local::local_containers_server::LocalContainers as Rpc;
+use proto::rpc::Responses;
 use selection::container::{Container, State};
 use tonic::{Request, Response, Status};
 use types::container_spec::{Healthcheck, Signal};
@@ -11,7 +12,6 @@ use types::filter::Filter;
 use types::local::{LocalSpec, RestartPolicy};
 use worker_api::containers::{Commit, Containers, ListOptions, StopOptions};
 
-use crate::streams::Responses;
 use crate::{TasksOnly, status};
 
 /// Serves the local containers of this node.
@@ -20,8 +20,6 @@ pub struct LocalContainersService(pub Containers);
 
 #[boxed::future]
 impl Rpc for LocalContainersService {
-    type ExportStream = Responses<wire::ExportResponse>;
-
     async fn create(
         &self,
         request: Request<wire::CreateRequest>,
@@ -204,7 +202,7 @@ impl Rpc for LocalContainersService {
     async fn export(
         &self,
         request: Request<wire::ExportRequest>,
-    ) -> Result<Response<Self::ExportStream>, Status> {
+    ) -> Result<Response<Responses<wire::ExportResponse>>, Status> {
         let key = selected(&request, &request.get_ref().key)?;
         let chunks = self.0.export(&key).await.map_err(status::of)?;
         let responses = chunks.map_ok(|data| wire::ExportResponse { data });

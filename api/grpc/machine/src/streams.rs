@@ -6,9 +6,7 @@ mod exit_code;
 mod files;
 mod forward;
 
-use std::pin::Pin;
-
-use futures::Stream;
+use proto::rpc::Responses;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
@@ -19,9 +17,6 @@ pub use exit_code::ExitCode;
 
 /// Maximum number of responses that wait for the client.
 const RESPONSES_MAX: usize = 4;
-
-/// The responses to a request.
-pub(crate) type Responses<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Connects clients to the containers that the API selects.
 #[derive(Clone)]

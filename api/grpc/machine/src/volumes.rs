@@ -4,12 +4,13 @@ mod archives;
 
 use proto::daemon::volumes_server::Volumes as Rpc;
 use proto::daemon::{
-    CreateVolumeRequest, CreateVolumeResponse, ExportVolumeRequest, ImportVolumeRequest,
-    ImportVolumeResponse, InspectVolumeRequest, InspectVolumeResponse, ListVolumesRequest,
-    ListVolumesResponse, PruneVolumesRequest, PruneVolumesResponse, RemoveVolumeRequest,
-    RemoveVolumeResponse, UpdateVolumeRequest, UpdateVolumeResponse, Volume,
+    CreateVolumeRequest, CreateVolumeResponse, ExportVolumeRequest, ExportVolumeResponse,
+    ImportVolumeRequest, ImportVolumeResponse, InspectVolumeRequest, InspectVolumeResponse,
+    ListVolumesRequest, ListVolumesResponse, PruneVolumesRequest, PruneVolumesResponse,
+    RemoveVolumeRequest, RemoveVolumeResponse, UpdateVolumeRequest, UpdateVolumeResponse, Volume,
 };
-use tonic::{Request, Response, Status, Streaming};
+use proto::rpc::{Responses, Streaming};
+use tonic::{Request, Response, Status};
 use types::volume::DriverConfig;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
@@ -20,12 +21,10 @@ pub struct VolumesService(pub Volumes);
 
 #[boxed::future]
 impl Rpc for VolumesService {
-    type ExportStream = archives::ExportStream;
-
     async fn export(
         &self,
         request: Request<ExportVolumeRequest>,
-    ) -> Result<Response<Self::ExportStream>, Status> {
+    ) -> Result<Response<Responses<ExportVolumeResponse>>, Status> {
         let request = request.into_inner();
         self.0.get(request.name.clone()).await.map_err(status::of)?;
         Ok(Response::new(archives::export(self.0.clone(), request)))

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use proto::daemon::backup_response::Part;
 use proto::daemon::{BackupHeader, BackupResponse, LoadRequest};
+use proto::rpc::Streaming;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 use types::image_copies::NODE_COPIES_MAX;
 
 use super::file::{self, Images};
@@ -62,10 +62,10 @@ pub(super) async fn load(
         }
         Ok::<(), Error>(())
     };
-    let mut client = connection.images()?;
+    let client = connection.images()?;
     let loading = async {
         let loaded = client.load(ReceiverStream::new(receiver)).await;
-        Ok::<_, Error>(loaded?.into_inner())
+        Ok::<_, Error>(loaded?)
     };
     let ((), loaded) = tokio::try_join!(sending, loading).map_err(|error| {
         Error::Failed(format!(

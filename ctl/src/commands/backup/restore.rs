@@ -49,8 +49,8 @@ impl Restore {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         use restore_request::Part;
         let connection = host.connect().await?;
-        let mut daemon = connection.daemon()?;
-        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+        let daemon = connection.daemon()?;
+        let status = daemon.get_status(GetStatusRequest {}).await?;
         if status.state() != State::Inactive {
             return Err(Error::Failed(format!(
                 "this node is part of swarm {}: use a new machine, or `swarmctl leave --force` first",
@@ -80,7 +80,7 @@ impl Restore {
         });
         let parts = std::iter::once(Part::Options(options)).chain(chunks);
         let requests = parts.map(|part| RestoreRequest { part: Some(part) });
-        let restored = daemon.restore(tokio_stream::iter(requests)).await?.into_inner();
+        let restored = daemon.restore(tokio_stream::iter(requests)).await?;
         output::text(format!(
             "Restored {}.\nCurrent node ({}) is its only manager, at {}.\n",
             summary(&header),

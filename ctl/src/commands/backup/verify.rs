@@ -54,7 +54,7 @@ impl Verify {
 
 /// The swarm of the local node. `None` if there is no daemon, or if it is in no swarm.
 async fn own_cluster(host: &Host) -> Option<String> {
-    let mut daemon = host.connect().await.ok()?.daemon().ok()?;
+    let daemon = host.connect().await.ok()?.daemon().ok()?;
     let status = daemon.get_status(GetStatusRequest {}).await.ok()?;
-    Some(status.into_inner().cluster_id).filter(|id| !id.is_empty())
+    Some(status.cluster_id).filter(|id| !id.is_empty())
 }

@@ -11,6 +11,7 @@ use dockerfile::Ignore;
 use proto::builds as wire;
 use proto::builds::build_request::Request;
 use proto::builds::build_response::Response;
+use proto::builds::builds_client::BuildsClient;
 use rustix::fs::{Mode, OFlags};
 use tokio::sync::mpsc;
 
@@ -18,7 +19,7 @@ use super::caches::CacheSource;
 use super::context::{self, Archive, BuildFiles, Listed, Source};
 use super::options::Secret;
 use super::{Build, send};
-use crate::connection::connect::{Builds, Connection};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
@@ -35,7 +36,7 @@ pub(super) struct Answers {
     listed: BTreeMap<String, Arc<Listed>>,
     secrets: Vec<Secret>,
     /// Other nodes whose cache is used.
-    nodes: Vec<(String, Builds)>,
+    nodes: Vec<(String, BuildsClient)>,
 }
 
 impl Answers {
@@ -114,7 +115,7 @@ impl Answers {
             let mut is_found = false;
             let copying = async {
                 let request = wire::ReadStepRequest { key: key.clone() };
-                let mut parts = node.read_step(request).await?.into_inner();
+                let mut parts = node.read_step(request).await?;
                 while let Some(part) = parts.message().await? {
                     is_found = true;
                     self.send(content(part.data, false)).await;

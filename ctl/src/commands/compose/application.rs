@@ -223,7 +223,7 @@ pub(super) async fn all_containers(
 ) -> Result<Vec<local::Container>, Error> {
     let request = ListRequest { all: true, ..ListRequest::default() };
     let listed = connection.local_containers()?.list(request).await?;
-    let mut containers = listed.into_inner().containers;
+    let mut containers = listed.containers;
     containers.retain(|container| !container.is_task);
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(containers)

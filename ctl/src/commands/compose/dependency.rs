@@ -37,8 +37,8 @@ impl Application {
             DependencyCondition::Healthy => self.wait_until_healthy(name, true).await,
             DependencyCondition::Completed => {
                 for container in self.containers_of(name).await? {
-                    let mut containers = self.connection.container(&container.id)?;
-                    let exit = containers.wait(WaitRequest::default()).await?.into_inner();
+                    let containers = self.connection.container(&container.id)?;
+                    let exit = containers.wait(WaitRequest::default()).await?;
                     if exit.exit_code != 0 {
                         return Err(Error::Failed(format!(
                             "service {name:?} did not complete: container {} exited with code {}; see \

@@ -120,7 +120,7 @@ impl Existing {
 
     /// Sends a signal to the running containers.
     pub(super) async fn kill(&self, signal: &str) -> Result<(), Error> {
-        let mut client = self.connection.local_containers()?;
+        let client = self.connection.local_containers()?;
         if !self.containers().any(is_running) {
             output::note("No container to kill");
         }

@@ -81,7 +81,7 @@ async fn read(
     mut print: impl FnMut(&LogLine) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let request = ReadLogsRequest { options: Some(options) };
-    let mut batches = connection.container(id)?.read_logs(request).await?.into_inner();
+    let mut batches = connection.container(id)?.read_logs(request).await?;
     while let Some(batch) = batches.message().await? {
         batch.lines.iter().try_for_each(&mut print)?;
     }
@@ -116,7 +116,7 @@ pub(super) async fn until_end(
         }
         let exit = connection.container(id)?.wait(WaitRequest::default()).await;
         let exit = match exit {
-            Ok(exit) => exit.into_inner(),
+            Ok(exit) => exit,
             // Another command has removed it.
             Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
             Err(status) => return Err(status.into()),
@@ -129,7 +129,7 @@ pub(super) async fn until_end(
         }
         tokio::time::sleep(RESTART_EVERY).await;
         let request = proto::local::ListRequest::default();
-        let running = connection.local_containers()?.list(request).await?.into_inner();
+        let running = connection.local_containers()?.list(request).await?;
         let mut running = running.containers.iter().filter(|container| is_running(container));
         if !running.any(|container| container.id == id) {
             return Ok(Some(code));

@@ -45,8 +45,8 @@ pub(super) struct Images {
 impl Images {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let existing = Existing::find(host, flags, &self.services).await?;
-        let mut client = existing.connection.images()?;
-        let images = client.list(ListImagesRequest {}).await?.into_inner().images;
+        let client = existing.connection.images()?;
+        let images = client.list(ListImagesRequest {}).await?.images;
         let mut rows = vec![];
         let mut seen = BTreeSet::new();
         for container in existing.containers() {
@@ -94,7 +94,7 @@ pub(super) async fn remove(
     let services =
         project.services.iter().filter(|service| removed == Removed::All || !service.names_image);
     let names: BTreeSet<&str> = services.map(Service::image).collect();
-    let mut client = connection.images()?;
+    let client = connection.images()?;
     for name in names {
         // Without its tag, a name such as `db` could be the start of the ID of another image.
         let tagged = name.parse().map(Reference::with_default_tag);

@@ -12,7 +12,7 @@ use crate::output;
 
 /// Creates the networks that do not exist yet.
 pub(super) async fn create(connection: &Connection, project: &Project) -> Result<(), Error> {
-    let mut networks = connection.local_networks()?;
+    let networks = connection.local_networks()?;
     let existing = list(connection).await?;
     for (spec, is_external) in project.local_networks() {
         let found = existing.iter().find(|found| found.spec.name == spec.name);
@@ -109,15 +109,14 @@ pub(super) struct ListedNetwork {
 /// All networks of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<ListedNetwork>, Error> {
     let listed = connection.local_networks()?.list(ListNetworksRequest {}).await?;
-    let networks = listed.into_inner().networks.into_iter().map(
-        |LocalNetwork { network, mut endpoints, .. }| {
+    let networks =
+        listed.networks.into_iter().map(|LocalNetwork { network, mut endpoints, .. }| {
             let network = network.unwrap_or_default();
             Ok(ListedNetwork {
                 id: network.id,
                 spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
                 user: endpoints.pop().map(|endpoint| endpoint.container_name),
             })
-        },
-    );
+        });
     networks.collect()
 }

@@ -18,7 +18,7 @@ use crate::output::object;
 /// All volumes of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
     let listed = connection.volumes()?.list(ListVolumesRequest::default()).await?;
-    Ok(listed.into_inner().volumes)
+    Ok(listed.volumes)
 }
 
 /// Checks that external volumes exist, because a container would create an empty one.

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use proto::local::local_containers_client::LocalContainersClient;
 use tonic::Status;
 use types::container_spec::Signal;
 
 use super::task::TaskContainer;
-use crate::connection::connect::{Connection, LocalContainers};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
@@ -31,7 +32,7 @@ pub(super) async fn each<T>(
     connection: &Connection,
     keys: Vec<String>,
     otherwise: Otherwise,
-    request: impl AsyncFn(LocalContainers, String) -> Result<T, Status>,
+    request: impl AsyncFn(LocalContainersClient, String) -> Result<T, Status>,
 ) -> Result<(), Error> {
     let results = keys.iter().map(async |key| {
         let local = async { Ok(request(connection.local_containers()?, key.clone()).await?) };

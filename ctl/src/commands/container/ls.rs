@@ -140,8 +140,8 @@ impl Ls {
             with_size: self.size,
             with_details: selection.needs_details(),
         };
-        let mut client = connection.local_containers()?;
-        let messages = client.list(request).await?.into_inner().containers;
+        let client = connection.local_containers()?;
+        let messages = client.list(request).await?.containers;
         let mut containers = messages.into_iter().map(listed).collect::<Result<Vec<_>, _>>()?;
         selection.apply(&mut containers)?;
         Ok(containers)

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use proto::daemon::InspectImageRequest;
+use proto::daemon::images_client::ImagesClient;
 use proto::local::{CreateRequest, CreateResponse};
 use serde_json::Value;
 use tonic::Code;
@@ -14,7 +15,7 @@ use super::flags::SpecFlags;
 use crate::commands::image;
 use crate::commands::image::platform::PlatformFlag;
 use crate::commands::network::scopes::Scopes;
-use crate::connection::connect::{Connection, Images};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
@@ -91,7 +92,7 @@ pub(crate) struct Image {
     name: String,
     policy: PullPolicy,
     is_quiet: bool,
-    images: Images,
+    images: ImagesClient,
 }
 
 impl Image {
@@ -110,7 +111,7 @@ impl Image {
         connection: &Connection,
         request: CreateRequest,
     ) -> Result<CreateResponse, Error> {
-        let mut containers = connection.local_containers()?;
+        let containers = connection.local_containers()?;
         let created = match containers.create(request.clone()).await {
             // Something else than the image can be missing.
             Err(status) if status.code() == Code::NotFound && self.pull_missing().await? => {
@@ -118,7 +119,7 @@ impl Image {
             }
             result => result,
         };
-        let created = created?.into_inner();
+        let created = created?;
         for warning in &created.warnings {
             output::note(format_args!("warning: {warning}"));
         }
@@ -159,7 +160,7 @@ impl Image {
     pub(crate) async fn inspect(&mut self) -> Result<Option<Value>, Error> {
         let request = InspectImageRequest { key: self.name.clone() };
         match self.images.inspect(request).await {
-            Ok(response) => parse(&response.into_inner().json).map(Some),
+            Ok(response) => parse(&response.json).map(Some),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
         }

@@ -28,9 +28,9 @@ impl Prune {
         if !self.flags.confirm(what)? {
             return Ok(());
         }
-        let mut containers = self.node.connect(host).await?.local_containers()?;
+        let containers = self.node.connect(host).await?.local_containers()?;
         let filters = self.flags.texts();
-        let pruned = containers.prune(PruneRequest { filters }).await?.into_inner();
+        let pruned = containers.prune(PruneRequest { filters }).await?;
         print_deleted("Containers", &pruned.ids)?;
         print_reclaimed(pruned.reclaimed_bytes)
     }

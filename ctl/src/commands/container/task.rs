@@ -3,20 +3,22 @@
 
 use std::time::Duration;
 
+use proto::containers::containers_client::ContainersClient;
 use proto::containers::exec_request::Request;
 use proto::containers::{DetachExec, KillRequest, StartAttach, StopRequest, WaitRequest};
+use proto::local::local_containers_client::LocalContainersClient;
 use tonic::{Code, Status};
 use types::ContainerSpec;
 use types::container_spec::Signal;
 
-use crate::connection::connect::{Connection, Containers, LocalContainers};
+use crate::connection::connect::Connection;
 use crate::connection::session::message;
 use crate::error::Error;
 use crate::output::object::described;
 
 /// The container of a task, on any node.
 pub(crate) struct TaskContainer {
-    containers: Containers,
+    containers: ContainersClient,
     /// The key of the user.
     key: String,
     service: String,
@@ -137,7 +139,7 @@ impl TaskContainer {
             Request::Detach(DetachExec {}),
         ];
         let requests = futures::stream::iter(requests.map(message));
-        let mut responses = self.containers.attach(requests).await?.into_inner();
+        let mut responses = self.containers.attach(requests).await?;
         while responses.message().await?.is_some() {}
         Ok(())
     }
@@ -162,7 +164,7 @@ fn is_unknown_rpc(status: &Status) -> bool {
 pub(crate) async fn on_its_node<T>(
     connection: &Connection,
     key: &str,
-    request: impl AsyncFn(LocalContainers) -> Result<T, Status>,
+    request: impl AsyncFn(LocalContainersClient) -> Result<T, Status>,
 ) -> Result<(T, bool), Error> {
     let mut missing = None;
     if !connection.is_remote() {

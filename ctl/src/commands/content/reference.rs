@@ -94,11 +94,11 @@ impl Changes {
         secrets: &[Reference],
         configs: &[Reference],
     ) -> Result<Self, Error> {
-        let mut control = connection.control();
+        let control = connection.control();
         let mut changes = Self::default();
         for Reference { source, target } in secrets {
             let key = source.clone();
-            let found = control.get_secret(GetSecretRequest { key }).await?.into_inner();
+            let found = control.get_secret(GetSecretRequest { key }).await?;
             let secret = types::Secret::try_from(found.secret.unwrap_or_default())?;
             changes.add_secrets.push(SecretReference {
                 secret_id: secret.id,
@@ -109,7 +109,7 @@ impl Changes {
         }
         for Reference { source, target } in configs {
             let key = source.clone();
-            let found = control.get_config(GetConfigRequest { key }).await?.into_inner();
+            let found = control.get_config(GetConfigRequest { key }).await?;
             let config = types::Config::try_from(found.config.unwrap_or_default())?;
             changes.add_configs.push(ConfigReference {
                 config_id: config.id,

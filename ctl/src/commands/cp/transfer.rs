@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
+use proto::containers::containers_client::ContainersClient;
 use proto::containers::write_files_request::Part;
 use proto::containers::{ReadFilesRequest, WriteFilesOptions, WriteFilesRequest};
 use rustix::fs::{CWD, Mode, OFlags, openat};
@@ -12,7 +13,6 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::chunks::{Chunks, Feed};
-use crate::connection::connect::Containers;
 use crate::error::Error;
 use crate::output::{self, Stream};
 
@@ -25,7 +25,7 @@ const ARCHIVE: &str = "the copy";
 pub(super) enum Source {
     Stdin,
     Local { file: Node, name: String },
-    Container { client: Containers, path: String, follow_link: bool, name: String },
+    Container { client: ContainersClient, path: String, follow_link: bool, name: String },
 }
 
 /// The destination of a copy: an existing directory, or standard output.
@@ -33,7 +33,7 @@ pub(super) enum Source {
 pub(super) enum Sink {
     Stdout,
     Local { directory: PathBuf, keep_owners: bool },
-    Container { client: Containers, path: String, keep_owners: bool },
+    Container { client: ContainersClient, path: String, keep_owners: bool },
 }
 
 /// Reads the source until the user interrupts the copy.
@@ -76,9 +76,9 @@ impl Source {
                     packed => packed.map_err(|error| Error::Failed(error.to_string())),
                 }
             }
-            Self::Container { mut client, path, follow_link, name } => {
+            Self::Container { client, path, follow_link, name } => {
                 let request = ReadFilesRequest { path, follow_link, name };
-                let mut responses = client.read_files(request).await?.into_inner();
+                let mut responses = client.read_files(request).await?;
                 while let Some(response) = responses.message().await? {
                     if !feed.send(response.data).await {
                         break;
@@ -113,7 +113,7 @@ impl Sink {
                 let extracted = blocking(extract).await?;
                 extracted.map_err(|error| Error::Failed(failure::chain(&error)))
             }
-            Self::Container { mut client, path, keep_owners } => {
+            Self::Container { client, path, keep_owners } => {
                 let options =
                     WriteFilesOptions { path, keep_owners, keep_kinds: true, owner: String::new() };
                 let message = |part| WriteFilesRequest { part: Some(part) };

@@ -20,7 +20,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 
 pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let name = &action.name;
     let plan = match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
@@ -28,9 +28,7 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
             let update = spec_update(action, &change);
             Box::pin(update_spec::plan(connection, name, &update, ImageFlags::default())).await?
         }
-        Verb::RollBackStack => {
-            control.rollback_stack(stack_rollback(action, true)).await?.into_inner().plan
-        }
+        Verb::RollBackStack => control.rollback_stack(stack_rollback(action, true)).await?.plan,
         Verb::Drain | Verb::Activate => {
             node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await?
         }
@@ -58,7 +56,7 @@ pub(super) async fn apply(
     action: &Action,
     data: Vec<u8>,
 ) -> Result<(), Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let name = &action.name;
     let spec = ContentSpec { name: name.clone(), ..ContentSpec::default() };
     match action.verb {

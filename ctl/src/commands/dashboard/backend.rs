@@ -15,8 +15,9 @@ use proto::daemon::ListVolumesRequest;
 use proto::events::WatchRequest;
 use proto::local::ListRequest;
 use proto::logs::{LogLine, LogOptions};
+use proto::rpc::Streaming;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Code, Response, Streaming};
+use tonic::{Code, Response};
 use types::{ChangePlan, Event, NodeId, Timestamp};
 
 use super::{actions, snapshot};
@@ -57,13 +58,8 @@ impl Client {
         Box::pin(async move { call(connection).await }.map_err(|error| error.to_string()))
     }
 
-    fn feed<M: 'static, T: 'static>(
-        &self,
-        response: Response<Streaming<M>>,
-        item: fn(M) -> T,
-    ) -> Feed<T> {
+    fn feed<M: 'static, T: 'static>(&self, response: Streaming<M>, item: fn(M) -> T) -> Feed<T> {
         let items = response
-            .into_inner()
             .map(move |message| message.map(item).map_err(|error| Error::from(error).to_string()));
         items.take_until(self.streams.borrow().token().clone().cancelled_owned()).boxed_local()
     }
@@ -79,7 +75,7 @@ impl Backend for Client {
             }
             let response = tokio::time::timeout(
                 PULSE_MAX,
-                connection.control().get_cluster(GetClusterRequest {}),
+                connection.control().get_cluster(GetClusterRequest {}).response(),
             )
             .await;
             let response = match response
@@ -123,16 +119,11 @@ impl Backend for Client {
                 connection.check_reaches_nodes().await?;
                 connection = connection.on_node(&node.to_string());
             } else if !self.is_manager.get() {
-                machine.volumes = connection
-                    .volumes()?
-                    .list(ListVolumesRequest::default())
-                    .await?
-                    .into_inner()
-                    .volumes;
+                machine.volumes =
+                    connection.volumes()?.list(ListVolumesRequest::default()).await?.volumes;
             }
             let request = ListRequest { all: true, ..ListRequest::default() };
-            machine.containers =
-                connection.local_containers()?.list(request).await?.into_inner().containers;
+            machine.containers = connection.local_containers()?.list(request).await?.containers;
             Ok(machine)
         })
     }
@@ -153,7 +144,7 @@ impl Backend for Client {
         period: Duration,
     ) -> Call<'_, Feed<WatchStatisticsResponse>> {
         self.call(async move |connection| {
-            let mut client = match node {
+            let client = match node {
                 Some(node) => connection.containers_of(&node.to_string())?,
                 None => connection.containers_here(),
             };

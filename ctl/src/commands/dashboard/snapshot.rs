@@ -27,8 +27,8 @@ pub(super) async fn read(
         is_reader: host.is_reader()?,
         ..Snapshot::default()
     };
-    if let Ok(mut daemon) = connection.daemon() {
-        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+    if let Ok(daemon) = connection.daemon() {
+        let status = daemon.get_status(GetStatusRequest {}).await?;
         swarm.own_node = status.node_id.parse().ok();
         let mut findings = doctor::node::check(&status);
         // A manager gets them with the check of all machines.
@@ -45,7 +45,7 @@ pub(super) async fn read(
 }
 
 async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<(), Error> {
-    let [mut a, mut b, mut c, mut d] = [(); 4].map(|()| connection.control());
+    let [a, b, c, d] = [(); 4].map(|()| connection.control());
     let (nodes, services, tasks, networks, routes, secrets, configs) = tokio::try_join!(
         a.list_nodes(ListNodesRequest::default()).err_into(),
         b.list_services(ListServicesRequest::default()).err_into(),
@@ -58,16 +58,15 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
     swarm.secrets = secrets;
     swarm.configs = configs;
     swarm.proxies = route::addresses(&routes);
-    swarm.tasks =
-        tasks.into_inner().tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?;
-    for view in networks.into_inner().networks.into_iter().filter(|network| !network.predefined) {
+    swarm.tasks = tasks.tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?;
+    for view in networks.networks.into_iter().filter(|network| !network.predefined) {
         swarm.networks.push(view.network.unwrap_or_default().try_into()?);
     }
-    for view in services.into_inner().services {
+    for view in services.services {
         swarm.services.push(Box::pin(service(connection, view)).await?);
     }
     let mut reached = vec![];
-    for view in nodes.into_inner().nodes {
+    for view in nodes.nodes {
         let node = Node::try_from(view.node.unwrap_or_default())?;
         reached.push((node.clone(), view.leader || view.reachable));
         let has_proxy = routes.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
@@ -92,11 +91,11 @@ async fn service(connection: &Connection, view: wire::ServiceView) -> Result<Ser
     // It may just have been removed.
     if service.update_status.as_ref().is_some_and(|status| {
         !matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
-    }) && let Ok(watch) = connection
+    }) && let Ok(mut watch) = connection
         .control()
         .watch_service(WatchServiceRequest { key: service.id.to_string() })
         .await
-        && let Some(progress) = watch.into_inner().message().await?
+        && let Some(progress) = watch.message().await?
     {
         updated = progress
             .tasks

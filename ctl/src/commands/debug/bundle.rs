@@ -47,7 +47,7 @@ impl Bundle {
 
 async fn collect(connection: &Connection) -> Result<Value, Error> {
     let (topics, info) = super::fetch(connection).await?;
-    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?.into_inner();
+    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     let problems = status.problems.iter().chain(&status.ignored_settings);
     // A bundle of a swarm without a leader is especially useful.
     let cluster = match status.state() {
@@ -75,19 +75,19 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
 }
 
 async fn cluster(connection: &Connection) -> Result<Value, Error> {
-    let mut control = connection.control();
-    let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_inner();
+    let control = connection.control();
+    let nodes = control.list_nodes(ListNodesRequest::default()).await?;
     let services = control.list_services(ListServicesRequest::default()).await?;
     let tasks = control.list_tasks(ListTasksRequest::default()).await?;
     let nodes = nodes.nodes.into_iter().map(|view| {
         let reachable = view.leader || view.reachable;
         Ok(node(&view.node.unwrap_or_default().try_into()?, reachable))
     });
-    let services = services.into_inner().services.into_iter().map(|view| {
+    let services = services.services.into_iter().map(|view| {
         let counts = (view.running_tasks, view.desired_tasks);
         Ok(service(&view.service.unwrap_or_default().try_into()?, counts))
     });
-    let tasks = tasks.into_inner().tasks.into_iter().map(|listed| Ok(task(&listed.try_into()?)));
+    let tasks = tasks.tasks.into_iter().map(|listed| Ok(task(&listed.try_into()?)));
     Ok(json!({
         "Nodes": nodes.collect::<Result<Vec<_>, Error>>()?,
         "Services": services.collect::<Result<Vec<_>, Error>>()?,

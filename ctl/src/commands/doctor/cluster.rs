@@ -81,17 +81,16 @@ async fn of_work(
 /// Lets all nodes check themselves. Also returns each node, and whether the managers reach it.
 async fn verify(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
     let request = VerifyNetworksRequest { with_hosts: true, ..VerifyNetworksRequest::default() };
-    let mut control = connection.control();
+    let control = connection.control();
     let checks = control
         .verify_networks(request)
         .await?
-        .into_inner()
         .nodes
         .into_iter()
         .map(NodeCheck::try_from)
         .collect::<Result<_, _>>()?;
     let mut nodes = vec![];
-    for view in control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes {
+    for view in control.list_nodes(ListNodesRequest::default()).await?.nodes {
         nodes.push((Node::try_from(view.node.unwrap_or_default())?, view.leader || view.reachable));
     }
     Ok((checks, nodes))

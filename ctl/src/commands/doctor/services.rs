@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::control::control_client::ControlClient;
 use proto::control::{JobView, ListServicesRequest, ListTasksRequest};
 use types::feature_level::{RELEASE_LEVEL, supports};
 use types::host_check::Finding;
@@ -10,7 +11,7 @@ use types::update::UpdateState;
 use types::{Node, Service, Task, TaskState};
 
 use super::{OfNode, images, volumes};
-use crate::connection::connect::{Connection, Control};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::natural;
 
@@ -26,7 +27,7 @@ pub(super) async fn check(
     let mut findings = vec![];
     let mut services = vec![];
     let mut users = vec![];
-    for view in list.into_inner().services {
+    for view in list.services {
         let service = Service::try_from(view.service.unwrap_or_default())?;
         let counts = [view.running_tasks, view.desired_tasks];
         let of_tasks = match &view.job {
@@ -62,7 +63,7 @@ pub(super) async fn check(
 
 /// The tasks of a service; `None` if it was removed in the meantime.
 async fn tasks(
-    control: &mut Control,
+    control: &ControlClient,
     service: &Service,
     known: Option<&[Task]>,
 ) -> Result<Option<Vec<Task>>, Error> {
@@ -74,7 +75,7 @@ async fn tasks(
     let request =
         ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
     let tasks = match control.list_tasks(request).await {
-        Ok(list) => list.into_inner().tasks.into_iter().map(Task::try_from),
+        Ok(list) => list.tasks.into_iter().map(Task::try_from),
         Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
         Err(status) => return Err(status.into()),
     };

@@ -63,9 +63,9 @@ impl History {
             Some(digits) if !self.no_trunc => truncate(digits, ID_LEN),
             Some(_) | None => id.to_owned(),
         });
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let request = GetHistoryRequest { key: self.image };
-        let entries = images.get_history(request).await?.into_inner().entries;
+        let entries = images.get_history(request).await?.entries;
         let now = Timestamp::now();
         let rows = entries.into_iter().rev().map(|entry| {
             let created = Timestamp(entry.created);

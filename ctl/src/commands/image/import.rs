@@ -40,7 +40,7 @@ impl Import {
             connection = connection.on_node("self");
         }
         self.platform.check_node(&connection).await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let name = self.name.unwrap_or_default();
         let message = |chunk: Option<bytes::Bytes>| match chunk {
             None => ImportRequest {

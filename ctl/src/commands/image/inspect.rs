@@ -38,7 +38,7 @@ impl Inspect {
 }
 
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
-    let mut images = connection.images()?;
+    let images = connection.images()?;
     let response = images.inspect(InspectImageRequest { key }).await?;
-    parse(&response.into_inner().json)
+    parse(&response.json)
 }

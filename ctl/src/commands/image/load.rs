@@ -44,7 +44,7 @@ impl Load {
             connection = connection.on_node("self");
         }
         self.platform.check_node(&connection).await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let message =
             |chunk: Option<bytes::Bytes>| LoadRequest { chunk: chunk.unwrap_or_default().into() };
         let loaded = upload.run(message, async |messages| images.load(messages).await).await?;

@@ -73,7 +73,7 @@ impl Ls {
         let selection = Selection::new(filters, now)?;
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             let response = connection.images()?.list(ListImagesRequest {}).await?;
-            let mut list = response.into_inner().images;
+            let mut list = response.images;
             filter::retain(&mut list, &selection)?;
             Ok(self.rows(list, &patterns, now))
         };

@@ -68,10 +68,10 @@ impl PlatformFlag {
 async fn platform_of(connection: &Connection) -> Result<String, Error> {
     let Some(key) = connection.node() else {
         let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
-        return Ok(status.into_inner().platform);
+        return Ok(status.platform);
     };
     let request = GetNodeRequest { key: key.to_owned() };
-    let view = connection.control().get_node(request).await?.into_inner().node;
+    let view = connection.control().get_node(request).await?.node;
     let node = Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?;
     let platform = node.description.map(|description| description.platform.to_string());
     Ok(platform.unwrap_or_default())

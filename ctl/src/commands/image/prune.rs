@@ -39,18 +39,18 @@ impl Prune {
         if !self.flags.confirm(&format!("This will remove {what}."))? {
             return Ok(());
         }
-        let mut images = self.node.connect(host).await?.images()?;
+        let images = self.node.connect(host).await?.images()?;
         let mut request = PruneImagesRequest { all, ids: vec![] };
         let others: Vec<Filter> =
             self.flags.filters.iter().filter(|filter| !filter.is("dangling")).cloned().collect();
         if !others.is_empty() {
-            let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
+            let mut list = images.list(ListImagesRequest {}).await?.images;
             let filters = Filters::new(&others, prune::KEYS)?;
             filter::retain(&mut list, &prune::Selection::new(filters, Timestamp::now())?)?;
             request.ids = list.into_iter().map(|image| image.id).collect();
         }
         let pruned = if others.is_empty() || !request.ids.is_empty() {
-            images.prune(request).await?.into_inner()
+            images.prune(request).await?
         } else {
             // Without IDs, the request would select all images.
             PruneImagesResponse::default()

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
 use clap::Args;
+use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
 use crate::commands::registry as credentials;
-use crate::connection::connect::{Host, Images};
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
@@ -53,7 +54,7 @@ impl Pull {
             }
             let request =
                 ListTagsRequest { repository: image.canonical(), credentials: json.clone() };
-            let tags = images.list_tags(request).await?.into_inner().tags;
+            let tags = images.list_tags(request).await?.tags;
             // Some registries list digests too.
             let names_of_tags = tags.iter().map(|tag| image.clone().with_tag(tag));
             names = names_of_tags.filter_map(Result::ok).collect();
@@ -83,7 +84,7 @@ pub(crate) fn user_credentials(image: &Reference) -> Vec<u8> {
 }
 
 /// Downloads the image of a new container, with progress on standard error.
-pub(crate) async fn pull(images: &mut Images, name: &str, is_quiet: bool) -> Result<(), Error> {
+pub(crate) async fn pull(images: &ImagesClient, name: &str, is_quiet: bool) -> Result<(), Error> {
     let name = reference(name)?.with_default_tag();
     let credentials = user_credentials(&name);
     download(images, &name, &credentials, is_quiet).await?;
@@ -91,13 +92,13 @@ pub(crate) async fn pull(images: &mut Images, name: &str, is_quiet: bool) -> Res
 }
 
 async fn download(
-    images: &mut Images,
+    images: &ImagesClient,
     name: &Reference,
     credentials: &[u8],
     is_quiet: bool,
 ) -> Result<PulledImage, Error> {
     let request = PullRequest { name: name.canonical(), credentials: credentials.to_owned() };
-    let mut responses = images.pull(request).await?.into_inner();
+    let mut responses = images.pull(request).await?;
     let mut progress = Progress::new(is_quiet);
     let mut pulled = None;
     while let Some(response) = responses.message().await? {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{ListImagesRequest, PushRequest, push_response};
 use signature::PrivateKey;
 use types::image::Reference;
@@ -10,7 +11,7 @@ use types::image::Reference;
 use super::platform::PlatformFlag;
 use super::pull::{reference, user_credentials};
 use super::sign::sign;
-use crate::connection::connect::{Host, Images};
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::flags::signing_keys;
@@ -62,7 +63,7 @@ impl Push {
             let message = "a name with a tag cannot be combined with --all-tags";
             return Err(Error::Usage(message.to_owned()));
         }
-        let list = images.list(ListImagesRequest {}).await?.into_inner().images;
+        let list = images.list(ListImagesRequest {}).await?.images;
         let mut names: Vec<Reference> = list
             .iter()
             .flat_map(|image| &image.names)
@@ -83,13 +84,13 @@ impl Push {
 
     async fn push(
         &self,
-        images: &mut Images,
+        images: &ImagesClient,
         image: &Reference,
         credentials: &[u8],
         key: Option<&PrivateKey>,
     ) -> Result<(), Error> {
         let request = PushRequest { name: image.canonical(), credentials: credentials.to_vec() };
-        let mut responses = images.push(request).await?.into_inner();
+        let mut responses = images.push(request).await?;
         while let Some(response) = responses.message().await? {
             match response.response {
                 Some(push_response::Response::Layer(layer)) if !self.quiet => {

@@ -33,7 +33,7 @@ pub(crate) struct Rm {
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = self.node.connect(host).await?;
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let mut errors = vec![];
         for key in self.images {
             if let Err(error) = self.platform.check_image(&connection, &key).await {
@@ -42,7 +42,6 @@ impl Rm {
             }
             match images.remove(RemoveImageRequest { key, force: self.force }).await {
                 Ok(response) => {
-                    let response = response.into_inner();
                     for name in response.untagged {
                         output::line(format!("Untagged: {name}"))?;
                     }

@@ -33,9 +33,9 @@ impl Save {
         for key in &self.images {
             self.platform.check_image(&connection, key).await?;
         }
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let request = SaveRequest { keys: self.images };
-        let mut chunks = images.save(request).await?.into_inner();
+        let mut chunks = images.save(request).await?;
         output.write(async || Ok(chunks.message().await?.map(|message| message.chunk))).await
     }
 }

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{AddSignatureRequest, ListImagesRequest};
 use signature::PrivateKey;
 use types::image::Reference;
 
 use super::pull::reference;
-use crate::connection::connect::{Host, Images};
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::signing_keys;
 use crate::output;
@@ -35,7 +36,7 @@ impl Sign {
         let image = reference(&self.image)?.with_default_tag();
         let key = signing_keys::private(&self.key)?;
         let mut images = host.connect().await?.images()?;
-        let list = images.list(ListImagesRequest {}).await?.into_inner().images;
+        let list = images.list(ListImagesRequest {}).await?.images;
         let named = list.iter().find(|listed| listed.names.contains(&image.to_string()));
         // Services are pinned to the first digest.
         let first = named.and_then(|listed| listed.digests.first()).map(String::as_str);
@@ -50,7 +51,7 @@ impl Sign {
 /// Signs a digest of an image, and returns a line for the user. With `credentials`, which can be empty, the
 /// signature is uploaded too.
 pub(super) async fn sign(
-    images: &mut Images,
+    images: &ImagesClient,
     key: &PrivateKey,
     image: &Reference,
     digest: &str,

@@ -21,7 +21,7 @@ pub(crate) struct Tag {
 
 impl Tag {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut images = host.connect().await?.images()?;
+        let images = host.connect().await?.images()?;
         let request = TagImageRequest { key: self.image, name: self.name };
         images.tag(request).await?;
         Ok(())

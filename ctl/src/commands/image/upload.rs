@@ -46,17 +46,17 @@ impl<M> Upload<M> {
     pub(crate) async fn run<T>(
         self,
         message: impl Fn(Option<Bytes>) -> M,
-        call: impl AsyncFnOnce(ReceiverStream<M>) -> Result<tonic::Response<T>, tonic::Status>,
+        call: impl AsyncFnOnce(ReceiverStream<M>) -> Result<T, tonic::Status>,
     ) -> Result<T, Error> {
         let Self { messages, reader } = self;
         let read = reader.read(message);
         let call = call(messages);
         tokio::pin!(call, read);
         tokio::select! {
-            response = &mut call => return Ok(response?.into_inner()),
+            response = &mut call => return Ok(response?),
             result = &mut read => result?,
         }
-        Ok(call.await?.into_inner())
+        Ok(call.await?)
     }
 }
 

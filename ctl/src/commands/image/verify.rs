@@ -45,7 +45,7 @@ impl Verify {
             remote: self.remote,
             credentials: user_credentials(&image),
         };
-        let verified = connection.images()?.verify(request).await?.into_inner();
+        let verified = connection.images()?.verify(request).await?;
         let name = image.without_digest();
         let digest = verified.digest;
         let key = verified.key_id;
@@ -63,7 +63,7 @@ async fn trusted_keys(connection: &Connection, image: &str) -> Result<Vec<String
                 "use --key FILE, because the trusted keys are not available: {reason}"
             ))
         })?;
-    let spec = cluster.into_inner().cluster.and_then(|cluster| cluster.spec);
+    let spec = cluster.cluster.and_then(|cluster| cluster.spec);
     let mut keys = ClusterSpec::try_from(spec.unwrap_or_default())?.trusted_keys;
     keys.retain(|key| key.applies_to(image));
     if keys.is_empty() {

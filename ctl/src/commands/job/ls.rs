@@ -37,9 +37,9 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::SERVICE)?;
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         let request = ListServicesRequest { filters };
-        let views = control.list_services(request).await?.into_inner().services;
+        let views = control.list_services(request).await?.services;
         let rows = rows(views, Timestamp::now())?;
         self.list.print(&COLUMNS, rows)
     }

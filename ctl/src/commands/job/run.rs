@@ -28,7 +28,7 @@ impl Run {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let request = RunJobRequest { key: self.job.clone() };
-        let response = connection.control().run_job(request).await?.into_inner();
+        let response = connection.control().run_job(request).await?;
         let service = Service::try_from(response.service.unwrap_or_default())?;
         output::line(&self.job)?;
         let wait = self.wait.wait(&connection, &service, Operation::JobRun);

@@ -113,10 +113,10 @@ impl Create {
             }
             let request = local::CreateNetworkRequest { spec: Some((&spec).into()) };
             let created = scopes.local()?.create(request).await?;
-            return Ok(output::line(created.into_inner().id)?);
+            return Ok(output::line(created.id)?);
         }
         let request = CreateNetworkRequest { spec: Some((&spec).into()) };
-        let created = scopes.swarm.create_network(request).await?.into_inner();
+        let created = scopes.swarm.create_network(request).await?;
         created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
         output::line(created.network.unwrap_or_default().id)?;
         Ok(())

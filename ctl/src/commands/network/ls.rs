@@ -70,7 +70,7 @@ impl Ls {
         if scopes.has_manager {
             let request = ListNetworksRequest { filters };
             let list = scopes.swarm.list_networks(request).await?;
-            for view in list.into_inner().networks {
+            for view in list.networks {
                 let listed = Listed::try_from(view)?;
                 let is_known = networks.iter().any(|network| network.is_same_predefined(&listed));
                 networks.extend((!is_known).then_some(listed));

@@ -3,11 +3,12 @@
 use clap::Args;
 use proto::control::PruneNetworksRequest;
 use proto::local;
+use proto::local::local_networks_client::LocalNetworksClient;
 use selection::prune::{KEYS, Selection};
 use types::Timestamp;
 
 use super::scopes::Scopes;
-use crate::connection::connect::{Host, LocalNetworks};
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help};
@@ -56,10 +57,10 @@ impl Prune {
         Ok(())
     }
 
-    async fn prune_local(&self, networks: &mut LocalNetworks) -> Result<(), Error> {
+    async fn prune_local(&self, networks: &LocalNetworksClient) -> Result<(), Error> {
         let filters = self.flags.texts();
         let pruned = networks.prune(local::PruneNetworksRequest { filters }).await?;
-        let names = pruned.into_inner().names;
+        let names = pruned.names;
         Ok(names.into_iter().try_for_each(output::line)?)
     }
 
@@ -67,7 +68,7 @@ impl Prune {
         if scopes.has_manager {
             let filters = self.flags.filters.iter().map(Into::into).collect();
             let pruned = scopes.swarm.prune_networks(PruneNetworksRequest { filters }).await?;
-            pruned.into_inner().names.into_iter().try_for_each(output::line)?;
+            pruned.names.into_iter().try_for_each(output::line)?;
         }
         Ok(())
     }

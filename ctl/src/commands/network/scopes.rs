@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use proto::control::control_client::ControlClient;
 use proto::control::{GetNetworkRequest, GetNetworkResponse};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
+use proto::local::local_networks_client::LocalNetworksClient;
 use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::{self, NodeRole};
 use selection::network::Keys;
@@ -12,7 +14,7 @@ use tonic::Code;
 use types::Network;
 use types::network::predefined::canonical_key;
 
-use crate::connection::connect::{Connection, Control, Host, LocalNetworks};
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
 /// How long a command about this node waits to learn whether the swarm has a network of the same name.
@@ -21,8 +23,8 @@ const SWARM_LOOKUP_MAX: Duration = Duration::from_secs(1);
 /// Clients for the networks that a command can use.
 pub(crate) struct Scopes {
     /// `None` for a remote cluster.
-    local: Option<LocalNetworks>,
-    pub(super) swarm: Control,
+    local: Option<LocalNetworksClient>,
+    pub(super) swarm: ControlClient,
     /// Whether the node is in a swarm.
     pub(super) has_swarm: bool,
     /// Whether the node can be a manager, also one that is still starting.
@@ -74,8 +76,8 @@ impl Scopes {
         if connection.is_remote() {
             return Ok(Self { local: None, swarm, has_swarm: true, has_manager: true });
         }
-        let mut daemon = connection.daemon()?;
-        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+        let daemon = connection.daemon()?;
+        let status = daemon.get_status(GetStatusRequest {}).await?;
         let has_swarm = status.state() != State::Inactive;
         let is_worker = status.state() == State::Active && status.role() == NodeRole::Worker;
         Ok(Self {
@@ -92,7 +94,7 @@ impl Scopes {
     }
 
     /// Client for the networks of the local node.
-    pub(super) fn local(&mut self) -> Result<&mut LocalNetworks, Error> {
+    pub(super) fn local(&self) -> Result<&LocalNetworksClient, Error> {
         let remote = || {
             Error::Usage(
                 "the context is a remote cluster, which has no local networks: run this command on \
@@ -109,7 +111,7 @@ impl Scopes {
             return Ok(vec![]);
         };
         match local.list(ListNetworksRequest {}).await {
-            Ok(listed) => Ok(listed.into_inner().networks),
+            Ok(listed) => Ok(listed.networks),
             // A daemon of an earlier version has only networks of the swarm.
             Err(status) if status.code() == Code::PermissionDenied && self.has_manager => {
                 Ok(vec![])
@@ -179,7 +181,7 @@ impl Scopes {
         }
         let request = GetNetworkRequest { key: key.to_owned() };
         match self.swarm.get_network(request).await {
-            Ok(found) => Ok(Some(Found::Swarm(Box::new(found.into_inner())))),
+            Ok(found) => Ok(Some(Found::Swarm(Box::new(found)))),
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
         }

@@ -47,10 +47,10 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         let request =
             VerifyNetworksRequest { key: self.network.unwrap_or_default(), with_hosts: false };
-        let response = control.verify_networks(request).await?.into_inner();
+        let response = control.verify_networks(request).await?;
         let checks =
             response.nodes.into_iter().map(NodeCheck::try_from).collect::<Result<Vec<_>, _>>()?;
         let rows = checks.iter().map(shown_row).collect();

@@ -25,7 +25,7 @@ pub(crate) struct Abandon {
 impl Abandon {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let request = AbandonVolumesRequest { key: self.node, volumes: self.volumes.clone() };
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         control.abandon_volumes(request).await?;
         Ok(self.volumes.iter().try_for_each(output::line)?)
     }

@@ -27,7 +27,7 @@ pub(super) async fn wait(connection: &Connection, key: &str) -> Result<(), Error
 }
 
 async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let mut shown = String::new();
     loop {
         let node = read(connection, key).await?;
@@ -44,7 +44,6 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
         let tasks = control
             .list_tasks(request)
             .await?
-            .into_inner()
             .tasks
             .into_iter()
             .map(Task::try_from)

@@ -60,9 +60,9 @@ impl Inspect {
 
 /// Returns a node, whether it is the leader, and whether it is reachable.
 async fn get(connection: &Connection, key: String) -> Result<(Node, bool, bool), Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let found = control.get_node(GetNodeRequest { key }).await?;
-    let NodeView { node, leader, reachable } = found.into_inner().node.unwrap_or_default();
+    let NodeView { node, leader, reachable } = found.node.unwrap_or_default();
     Ok((Node::try_from(node.unwrap_or_default())?, leader, reachable))
 }
 
@@ -74,7 +74,7 @@ pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, 
 /// The cluster, for its root CAs. If the caller may not read it, nodes only lack their `TrustRoot`.
 async fn cluster(connection: &Connection) -> ClusterView {
     let response = connection.control().get_cluster(GetClusterRequest {}).await;
-    response.ok().and_then(|response| response.into_inner().cluster).unwrap_or_default()
+    response.ok().and_then(|response| response.cluster).unwrap_or_default()
 }
 
 /// The node in the format of Docker's API.

@@ -43,9 +43,9 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::NODE)?;
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         let request = ListNodesRequest { filters };
-        let list = control.list_nodes(request).await?.into_inner();
+        let list = control.list_nodes(request).await?;
         let rows = rows(list.nodes, &list.self_id)?;
         self.list.print(&COLUMNS, rows)
     }

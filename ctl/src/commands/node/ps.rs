@@ -23,7 +23,7 @@ pub(crate) struct Ps {
 impl Ps {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let mut control = connection.control();
+        let control = connection.control();
         // A missing node does not hide the tasks of the others.
         let mut found = vec![];
         let mut errors = vec![];

@@ -24,11 +24,11 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         output::each(self.nodes, async |key| {
             let force = self.force;
             let removed = control.remove_node(RemoveNodeRequest { key, force }).await?;
-            let lost = removed.into_inner().lost_volumes.into_iter();
+            let lost = removed.lost_volumes.into_iter();
             for lost in lost.flat_map(LostVolume::try_from) {
                 output::note(format!(
                     "warning: tasks keep waiting for volume {} of node {}: to start them without its \

@@ -20,7 +20,7 @@ pub(crate) async fn change(
     key: &str,
     change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<UpdateOutcome, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let mut tries = 0;
     loop {
         let node = read(connection, key).await?;
@@ -51,12 +51,12 @@ pub(crate) async fn plan(
     let mut node = read(connection, key).await?;
     change(&mut node.spec)?;
     let request = PlanNodeRequest { key: node.id.to_string(), spec: Some((&node.spec).into()) };
-    Ok(connection.control().plan_node(request).await?.into_inner().plan)
+    Ok(connection.control().plan_node(request).await?.plan)
 }
 
 pub(super) async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
     let request = GetNodeRequest { key: key.to_owned() };
-    let view = connection.control().get_node(request).await?.into_inner().node;
+    let view = connection.control().get_node(request).await?.node;
     Ok(Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?)
 }
 

@@ -24,10 +24,10 @@ pub(crate) struct Inspect {
 
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut plugins = host.connect().await?.plugins()?;
+        let plugins = host.connect().await?.plugins()?;
         let find = async |name| {
             let found = plugins.inspect(InspectPluginRequest { name }).await?;
-            parse(&found.get_ref().plugin)
+            parse(&found.plugin)
         };
         print_each(self.plugins, self.format.as_ref(), find).await
     }

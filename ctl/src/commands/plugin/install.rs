@@ -43,10 +43,10 @@ impl Install {
         let reference = remote.parse::<Reference>();
         let invalid = |error| Error::Usage(format!("{remote:?} is not a plugin name: {error}"));
         let credentials = user_credentials(&reference.map_err(invalid)?);
-        let mut plugins = host.connect().await?.plugins()?;
+        let plugins = host.connect().await?.plugins()?;
         let request =
             GetPluginPrivilegesRequest { remote: remote.clone(), credentials: credentials.clone() };
-        let granted = plugins.get_privileges(request).await?.into_inner();
+        let granted = plugins.get_privileges(request).await?;
         self.confirm(&granted.privileges)?;
         let request = InstallPluginRequest {
             remote,
@@ -55,7 +55,7 @@ impl Install {
             granted: granted.privileges,
             settings: self.settings,
         };
-        let name = plugins.install(request).await?.into_inner().name;
+        let name = plugins.install(request).await?.name;
         let request = EnablePluginRequest { name: name.clone(), timeout_seconds: 0 };
         if !self.disable
             && let Err(status) = plugins.enable(request).await

@@ -48,7 +48,7 @@ impl Ls {
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             let list = connection.plugins()?.list(ListPluginsRequest {}).await?;
             let mut rows = vec![];
-            for json in list.into_inner().plugins {
+            for json in list.plugins {
                 let plugin: Plugin = serde_json::from_str(&json).map_err(|error| {
                     Error::Failed(format!("invalid plugin in the daemon's response: {error}"))
                 })?;

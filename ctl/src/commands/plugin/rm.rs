@@ -24,7 +24,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut plugins = host.connect().await?.plugins()?;
+        let plugins = host.connect().await?.plugins()?;
         let mut errors = vec![];
         for name in self.plugins {
             let request = RemovePluginRequest { name: name.clone(), force: self.force };

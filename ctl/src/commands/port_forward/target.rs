@@ -7,9 +7,10 @@ use proto::containers::forward_request::Request;
 use proto::containers::{
     ForwardRequest, ForwardResponse, ListProcessesRequest, StartForward, WaitRequest,
 };
+use proto::rpc::Streaming;
 use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
 use super::ports::Ports;
 use crate::connection::connect::{Connection, Host};
@@ -52,7 +53,7 @@ impl Container {
     async fn check(&self) -> Result<(), Error> {
         let processes = ListProcessesRequest { ps_args: vec!["-opid".to_owned()] };
         let (_, connection) = self.connection.lock().await.clone();
-        let mut client = connection.container(&self.key)?;
+        let client = connection.container(&self.key)?;
         client.list_processes(processes).await?;
         Ok(())
     }
@@ -89,9 +90,9 @@ impl Container {
     }
 
     async fn exit_code(&self, connection: &Connection) -> Result<i32, Error> {
-        let mut client = connection.container(&self.key)?;
+        let client = connection.container(&self.key)?;
         let exit = client.wait(WaitRequest::default()).await?;
-        Ok(exit.into_inner().exit_code)
+        Ok(exit.exit_code)
     }
 }
 
@@ -109,7 +110,7 @@ impl Target {
     }
 
     async fn connect_through(&self, connection: &Connection) -> Result<Program, Error> {
-        let mut client = connection.container(&self.container.key)?;
+        let client = connection.container(&self.container.key)?;
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let start = Request::Start(StartForward {
             is_udp: self.ports.is_udp,
@@ -118,7 +119,7 @@ impl Target {
         let start = ForwardRequest { request: Some(start) };
         // The first message is sent with the request.
         drop(requests.try_send(start));
-        let mut responses = client.forward(ReceiverStream::new(receiver)).await?.into_inner();
+        let mut responses = client.forward(ReceiverStream::new(receiver)).await?;
         match responses.message().await? {
             Some(_) => Ok((requests, responses)),
             None => Err(Error::Failed("the container has exited".to_owned())),

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use proto::containers::ForwardResponse;
+use proto::rpc::Streaming;
 use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -11,7 +12,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tonic::Streaming;
 
 use super::target::{Target, data};
 use crate::error::Error;

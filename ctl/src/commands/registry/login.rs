@@ -71,7 +71,7 @@ async fn check(
     credentials: &Credentials,
 ) -> Result<Credentials, String> {
     let connection = host.connect().await;
-    let Ok(mut images) = connection.and_then(|connection| connection.images()) else {
+    let Ok(images) = connection.and_then(|connection| connection.images()) else {
         let client = Client::new(Options::default());
         let checked = client.login(registry, credentials).await;
         return checked.map_err(|error| error.to_string());
@@ -79,7 +79,7 @@ async fn check(
     let request =
         LoginRequest { registry: registry.to_owned(), credentials: super::json(credentials) };
     let checked = images.login(request).await.map_err(|status| status.message().to_owned())?;
-    let checked = serde_json::from_slice(&checked.into_inner().credentials);
+    let checked = serde_json::from_slice(&checked.credentials);
     checked.map_err(|error| format!("the daemon returned invalid credentials: {error}"))
 }
 

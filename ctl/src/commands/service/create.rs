@@ -130,13 +130,13 @@ impl Create {
             spec: Some((&spec).into()),
             image: Some(image.options(&connection, &spec).await?),
         };
-        let mut control = connection.control();
+        let control = connection.control();
         if plan.plan {
             let change = Some(Change::Create(request));
             let planned = control.plan_service(PlanServiceRequest { change }).await?;
-            return plan.print(planned.into_inner().plan);
+            return plan.print(planned.plan);
         }
-        let created = control.create_service(request).await?.into_inner();
+        let created = control.create_service(request).await?;
         created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
         let service = Service::try_from(created.service.unwrap_or_default())?;
         local_ports::warn(&connection, &service).await;

@@ -73,9 +73,9 @@ impl Exec {
         task: &Task,
         prefix: &str,
     ) -> Result<(), Error> {
-        let mut containers = connection.container(task.id.as_str())?;
+        let containers = connection.container(task.id.as_str())?;
         let start = message(Request::Start(self.options.start()?));
-        let mut responses = containers.exec(futures::stream::iter([start])).await?.into_inner();
+        let mut responses = containers.exec(futures::stream::iter([start])).await?;
         let mut output = Lines::new(Stream::Stdout, prefix);
         let mut errors = Lines::new(Stream::Stderr, prefix);
         while let Some(response) = responses.message().await? {
@@ -97,7 +97,7 @@ impl Exec {
 
 /// The running tasks of a service, at least one.
 async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let key = service.to_owned();
     control.get_service(GetServiceRequest { key }).await?;
     let request =
@@ -105,7 +105,6 @@ async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Er
     let mut tasks = control
         .list_tasks(request)
         .await?
-        .into_inner()
         .tasks
         .into_iter()
         .map(Task::try_from)

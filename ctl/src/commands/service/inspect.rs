@@ -56,9 +56,9 @@ impl Inspect {
 }
 
 async fn get(connection: &Connection, key: String) -> Result<Service, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let found = control.get_service(GetServiceRequest { key }).await?;
-    let view = found.into_inner().service.unwrap_or_default();
+    let view = found.service.unwrap_or_default();
     Ok(Service::try_from(view.service.unwrap_or_default())?)
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, 
 async fn network_names(connection: &Connection) -> Result<NetworkNames, Error> {
     let request = ListNetworksRequest::default();
     let list = connection.control().list_networks(request).await?;
-    let networks = list.into_inner().networks.into_iter();
+    let networks = list.networks.into_iter();
     let named = networks.filter_map(|view| {
         let network = view.network?;
         Some((network.id, network.spec?.name))

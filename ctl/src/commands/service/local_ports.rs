@@ -18,11 +18,11 @@ pub(super) async fn warn(connection: &Connection, service: &Service) {
         return;
     }
     // The service exists, so an error here would be misleading.
-    let Ok(mut client) = connection.local_containers() else {
+    let Ok(client) = connection.local_containers() else {
         return;
     };
     if let Ok(list) = client.list(ListRequest::default()).await {
-        let containers = list.into_inner().containers;
+        let containers = list.containers;
         warnings(&ports, &containers).for_each(output::note);
     }
 }

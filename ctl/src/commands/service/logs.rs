@@ -7,7 +7,7 @@ use proto::control::{
     GetServiceRequest, ListNodesRequest, ListTasksRequest, ServiceLogsRequest, ServiceLogsResponse,
 };
 use proto::logs::{LogLine, LogOptions, LogStream};
-use tonic::Streaming;
+use proto::rpc::Streaming;
 use types::{Node, Task, Timestamp};
 
 use crate::connection::connect::{Connection, Host};
@@ -125,7 +125,7 @@ impl Logs {
     ) -> Result<Streaming<ServiceLogsResponse>, Error> {
         let request = ServiceLogsRequest { keys: self.keys.clone(), options: Some(options) };
         let batches = connection.control().service_logs(request).await?;
-        Ok(batches.into_inner())
+        Ok(batches)
     }
 
     pub(crate) async fn print_all(
@@ -241,9 +241,9 @@ struct Names {
 
 impl Names {
     async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
-        let mut control = connection.control();
+        let control = connection.control();
         if !self.nodes.contains_key(&line.node_id) {
-            for view in control.list_nodes(ListNodesRequest::default()).await?.into_inner().nodes {
+            for view in control.list_nodes(ListNodesRequest::default()).await?.nodes {
                 let node = Node::try_from(view.node.unwrap_or_default())?;
                 self.nodes.insert(node.id.to_string(), node.hostname());
             }
@@ -258,7 +258,7 @@ impl Names {
                     nodes: vec![],
                     filters: vec![],
                 };
-                for task in control.list_tasks(request).await?.into_inner().tasks {
+                for task in control.list_tasks(request).await?.tasks {
                     let task = Task::try_from(task)?;
                     self.tasks.insert(task.id.to_string(), task.name());
                 }

@@ -42,9 +42,8 @@ pub(crate) struct Ls {
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::SERVICE)?;
-        let mut control = host.connect().await?.control();
-        let views =
-            control.list_services(ListServicesRequest { filters }).await?.into_inner().services;
+        let control = host.connect().await?.control();
+        let views = control.list_services(ListServicesRequest { filters }).await?.services;
         print(&self.list, views)
     }
 }

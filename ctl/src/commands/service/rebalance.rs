@@ -32,7 +32,7 @@ impl Rebalance {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let request = RebalanceRequest { keys: self.services, dry_run: self.plan };
-        let plan = connection.control().rebalance(request).await?.into_inner();
+        let plan = connection.control().rebalance(request).await?;
         let name = |planned: &PlannedMove| format!("{}.{}", planned.service, planned.slot);
         let width = plan.moves.iter().map(|planned| name(planned).len()).max().unwrap_or(0);
         for planned in &plan.moves {

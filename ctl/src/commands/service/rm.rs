@@ -20,7 +20,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         output::each(self.services, async |key| {
             control.remove_service(RemoveServiceRequest { key }).await
         })

@@ -203,7 +203,7 @@ impl Update {
             let given = key.to_string();
             let request = GetNetworkRequest { key: given.clone() };
             let response = connection.control().get_network(request).await?;
-            let view = response.into_inner().network.unwrap_or_default();
+            let view = response.network.unwrap_or_default();
             if view.predefined {
                 *key = given.into();
             } else {

@@ -26,13 +26,12 @@ pub(crate) async fn write(
     what: &SpecUpdate<'_>,
     image: ImageFlags,
 ) -> Result<Service, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let mut tries = 0;
     loop {
         let request = Box::pin(request(connection, key, what, image)).await?;
         match Box::pin(control.update_service(request)).await.map_err(Error::from) {
             Ok(response) => {
-                let response = response.into_inner();
                 for warning in response.warnings {
                     output::note(format!("warning: {warning}"));
                 }
@@ -64,14 +63,14 @@ pub(crate) async fn plan(
     what: &SpecUpdate<'_>,
     image: ImageFlags,
 ) -> Result<Option<ChangePlan>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let mut tries = 0;
     loop {
         let change = Some(Change::Update(Box::pin(request(connection, key, what, image)).await?));
         let planned = Box::pin(control.plan_service(PlanServiceRequest { change })).await;
         match planned.map_err(Error::from) {
             Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
-            planned => return Ok(planned?.into_inner().plan),
+            planned => return Ok(planned?.plan),
         }
     }
 }
@@ -106,6 +105,6 @@ async fn request(
 
 pub(crate) async fn read(connection: &Connection, key: &str) -> Result<Service, Error> {
     let request = GetServiceRequest { key: key.to_owned() };
-    let view = connection.control().get_service(request).await?.into_inner().service;
+    let view = connection.control().get_service(request).await?.service;
     Ok(Service::try_from(view.and_then(|view| view.service).unwrap_or_default())?)
 }

@@ -130,7 +130,7 @@ pub(crate) async fn watch(
     let name = &service.spec.name;
     let operation = operation.for_service(service);
     let request = WatchServiceRequest { key: service.id.to_string() };
-    let mut views = connection.control().watch_service(request).await?.into_inner();
+    let mut views = connection.control().watch_service(request).await?;
     let monitor = match operation {
         Operation::Rollback => service.spec.rollback_config.monitor,
         _ => service.spec.update_config.monitor,

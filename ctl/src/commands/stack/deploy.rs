@@ -47,7 +47,7 @@ impl Deploy {
         let services = spec.services.clone();
         let request = self.deploy.request(&connection, spec).await?;
         let response = connection.control().deploy_stack(request).await?;
-        let plan = outcome(&project, response.into_inner())?;
+        let plan = outcome(&project, response)?;
         let name = &project.name;
         report::changes(&connection, name, &plan).await?;
         route::report(&connection, &services).await;

@@ -26,9 +26,9 @@ pub(crate) struct Ls {
 
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut control = host.connect().await?.control();
+        let control = host.connect().await?.control();
         let list = control.list_services(ListServicesRequest::default()).await?;
-        let rows = rows(list.into_inner().services);
+        let rows = rows(list.services);
         print_list(&COLUMNS, rows, self.format.as_ref(), false)
     }
 }

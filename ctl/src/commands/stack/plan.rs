@@ -51,8 +51,8 @@ impl Plan {
         }
         let mut request = self.deploy.request(&connection, spec).await?;
         request.dry_run = true;
-        let mut control = connection.control();
-        let mut response = control.deploy_stack(request.clone()).await?.into_inner();
+        let control = connection.control();
+        let mut response = control.deploy_stack(request.clone()).await?;
         let is_unbuilt = |problem: &ObjectProblem| {
             built.contains_key(&problem.name) && problem.field.ends_with("ContainerSpec.Image")
         };
@@ -60,7 +60,7 @@ impl Plan {
             !response.problems.is_empty() && response.problems.iter().all(is_unbuilt);
         if lacks_images {
             request.set_resolve_images(ResolveImages::Never);
-            response = control.deploy_stack(request).await?.into_inner();
+            response = control.deploy_stack(request).await?;
         }
         let mut plan = outcome(&project, response)?;
         if lacks_images {

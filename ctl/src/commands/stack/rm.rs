@@ -51,7 +51,7 @@ impl Rm {
         let mut errors = vec![];
         for name in self.names {
             let request = RemoveStackRequest { name: name.clone(), wait: self.detach.waits() };
-            let mut control = connection.control();
+            let control = connection.control();
             let removal = async { Ok(control.remove_stack(request).await?) };
             let check = format!("stack ps {name}");
             let removed = tokio::select! {
@@ -62,7 +62,7 @@ impl Rm {
                 }
             };
             let plan: ChangePlan = match removed {
-                Ok(removed) => removed.into_inner().plan.unwrap_or_default().try_into()?,
+                Ok(removed) => removed.plan.unwrap_or_default().try_into()?,
                 Err(error) => {
                     errors.push(error);
                     continue;

@@ -36,7 +36,7 @@ impl Rollback {
         }
         let request = RollbackStackRequest { name: self.name.clone(), dry_run: false, to: self.to };
         let response = connection.control().rollback_stack(request).await?;
-        let plan = response.into_inner().plan.unwrap_or_default().try_into()?;
+        let plan = response.plan.unwrap_or_default().try_into()?;
         report::changes(&connection, &self.name, &plan).await?;
         let wait = self.wait.wait(&connection, &self.name, &plan, Operation::Rollback);
         wait.await

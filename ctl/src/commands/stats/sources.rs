@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::containers::containers_client::ContainersClient;
 use proto::containers::{ContainerStatistics, WatchStatisticsRequest};
 use proto::control::{GetTaskRequest, ListNodesRequest, ListTasksRequest};
 use proto::daemon::{GetStatusRequest, get_status_response::State};
@@ -17,7 +18,7 @@ use types::node::NodeState;
 use types::{Node, Task, TaskState};
 
 use super::PERIOD;
-use crate::connection::connect::{Connection, Containers, Host};
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
 /// Number of nodes that send measurements at the same time.
@@ -68,7 +69,7 @@ impl Sources {
     ) -> Result<Self, Error> {
         let connection = host.connect().await?;
         let is_manager = connection.is_remote() || {
-            let status = connection.daemon()?.get_status(GetStatusRequest {}).await?.into_inner();
+            let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
             status.role() == NodeRole::Manager && status.state() == State::Active
         };
         let (sender, events) = mpsc::channel(NODES_MAX);
@@ -91,8 +92,8 @@ impl Sources {
             return Ok(vec![]);
         }
         let request = ListRequest { all: true, ..ListRequest::default() };
-        let mut client = self.connection.local_containers()?;
-        let containers = client.list(request).await?.into_inner().containers;
+        let client = self.connection.local_containers()?;
+        let containers = client.list(request).await?.containers;
         use local::State::{Created, Dead, Exited};
         let is_stopped =
             |container: &local::Container| matches!(container.state(), Created | Exited | Dead);
@@ -166,8 +167,8 @@ impl Sources {
         if !self.is_manager {
             return Ok(vec![Source { keys: self.keys.clone(), ..Source::default() }]);
         }
-        let mut control = self.connection.control();
-        let nodes = control.list_nodes(ListNodesRequest::default()).await?.into_inner();
+        let control = self.connection.control();
+        let nodes = control.list_nodes(ListNodesRequest::default()).await?;
         let mut sources = BTreeMap::new();
         for view in nodes.nodes {
             let node = Node::try_from(view.node.unwrap_or_default())?;
@@ -207,7 +208,7 @@ impl Sources {
 
     /// The tasks of a service, or a single one. `None` if there is neither.
     async fn tasks(&self, key: &str) -> Result<Option<Vec<Task>>, Error> {
-        let mut control = self.connection.control();
+        let control = self.connection.control();
         let request =
             ListTasksRequest { services: vec![key.to_owned()], ..ListTasksRequest::default() };
         let tasks = match control.list_tasks(request).await {
@@ -215,10 +216,10 @@ impl Sources {
                 let key = key.to_owned();
                 match control.get_task(GetTaskRequest { key }).await {
                     Err(status) if status.code() == Code::NotFound => return Ok(None),
-                    task => task?.into_inner().task.into_iter().collect(),
+                    task => task?.task.into_iter().collect(),
                 }
             }
-            tasks => tasks?.into_inner().tasks,
+            tasks => tasks?.tasks,
         };
         let tasks = tasks.into_iter().map(Task::try_from);
         Ok(Some(tasks.collect::<Result<_, _>>()?))
@@ -229,7 +230,7 @@ impl Source {
     /// Sends the measurements of the node.
     async fn watch(
         &self,
-        mut client: Containers,
+        client: ContainersClient,
         events: &mpsc::Sender<Event>,
         is_single: bool,
     ) -> Result<(), Error> {
@@ -243,10 +244,8 @@ impl Source {
             hostname => format!("node {hostname}"),
         };
         let silent = |_| Error::Failed(format!("{node} does not respond"));
-        let mut responses = timeout(SILENCE_MAX, client.watch_statistics(request))
-            .await
-            .map_err(silent)??
-            .into_inner();
+        let mut responses =
+            timeout(SILENCE_MAX, client.watch_statistics(request)).await.map_err(silent)??;
         let mut count = 0;
         while let Some(response) =
             timeout(SILENCE_MAX, responses.message()).await.map_err(silent)??

@@ -79,7 +79,7 @@ impl Ca {
             only_skip: !self.rotate,
         };
         let response = connection.control().rotate_root(request).await?;
-        let cluster = response.into_inner().cluster.unwrap_or_default();
+        let cluster = response.cluster.unwrap_or_default();
         if self.detach {
             return Ok(());
         }
@@ -106,7 +106,7 @@ pub(super) async fn change_to(
         ..RotateRootRequest::default()
     };
     let response = connection.control().rotate_root(request).await?;
-    let target = TargetRoot::of(&response.into_inner().cluster.unwrap_or_default());
+    let target = TargetRoot::of(&response.cluster.unwrap_or_default());
     let changed =
         tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, follow(connection, &target, true));
     changed.await.unwrap_or_else(|_| {
@@ -129,8 +129,7 @@ async fn follow(
     loop {
         let cluster = cluster(connection).await?;
         let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
-        let nodes: Vec<Node> =
-            list.into_inner().nodes.into_iter().filter_map(|node| node.node).collect();
+        let nodes: Vec<Node> = list.nodes.into_iter().filter_map(|node| node.node).collect();
         let rotation = cluster.root_rotation.as_ref();
         if rotation.is_some_and(|rotation| rotation.trust_root_digest != target.digest)
             || (rotation.is_none() && cluster.trust_root_digest != target.digest)
@@ -265,7 +264,7 @@ fn bar(done: usize, all: usize) -> String {
 
 async fn cluster(connection: &Connection) -> Result<ClusterView, Error> {
     let response = connection.control().get_cluster(GetClusterRequest {}).await?;
-    Ok(response.into_inner().cluster.unwrap_or_default())
+    Ok(response.cluster.unwrap_or_default())
 }
 
 fn read(path: Option<&Path>) -> Result<String, Error> {

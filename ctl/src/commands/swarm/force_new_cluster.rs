@@ -14,14 +14,14 @@ pub(super) async fn run(
     request: ForceNewClusterRequest,
     is_confirmed: bool,
 ) -> Result<(), Error> {
-    let mut daemon = host.connect().await?.daemon()?;
+    let daemon = host.connect().await?.daemon()?;
     let examination = ForceNewClusterRequest { dry_run: true, ..request.clone() };
-    let consequences = daemon.force_new_cluster(examination).await?.into_inner();
+    let consequences = daemon.force_new_cluster(examination).await?;
     output::note_text(describe(&consequences, Timestamp::now()));
     if !is_confirmed && !output::confirm_or("Replace the lost managers.", "--yes")? {
         return Ok(output::line("canceled")?);
     }
-    let recovered = daemon.force_new_cluster(request).await?.into_inner();
+    let recovered = daemon.force_new_cluster(request).await?;
     output::text(format!(
         "Swarm recovered: current node ({}) is now its only manager.\n",
         recovered.node_id

@@ -132,7 +132,7 @@ impl Init {
         let connection = host.connect().await?;
         let request = self.request();
         let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
-        let mut response = connection.daemon()?.init(request).await?.into_inner();
+        let mut response = connection.daemon()?.init(request).await?;
         if let Some(external) = spec.external_cas.first() {
             match super::ca::change_to(&connection, external).await {
                 Ok(cluster) => response.worker_token = cluster.worker_token,

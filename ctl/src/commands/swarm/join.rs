@@ -59,7 +59,7 @@ impl Join {
             availability: self.availability.number(),
         };
         let connection = host.connect().await?;
-        let response = connection.daemon()?.join(request).await?.into_inner();
+        let response = connection.daemon()?.join(request).await?;
         super::print_warnings(&response.warnings);
         let role = match response.role() {
             NodeRole::Worker => "worker",

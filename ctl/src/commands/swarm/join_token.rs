@@ -32,7 +32,7 @@ impl JoinToken {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let role = NodeRole::from(self.role);
-        let mut control = connection.control();
+        let control = connection.control();
         if self.rotate {
             let number = proto::objects::NodeRole::from(role).into();
             control.rotate_join_token(RotateJoinTokenRequest { role: number }).await?;
@@ -40,12 +40,7 @@ impl JoinToken {
                 output::text(format!("Successfully rotated {role} join token.\n"))?;
             }
         }
-        let cluster = control
-            .get_cluster(GetClusterRequest {})
-            .await?
-            .into_inner()
-            .cluster
-            .unwrap_or_default();
+        let cluster = control.get_cluster(GetClusterRequest {}).await?.cluster.unwrap_or_default();
         let token = match role {
             NodeRole::Worker => cluster.worker_token,
             NodeRole::Manager => cluster.manager_token,
@@ -60,9 +55,9 @@ impl JoinToken {
         let own = if connection.is_remote() {
             None
         } else {
-            let mut daemon = connection.daemon()?;
+            let daemon = connection.daemon()?;
             let status = daemon.get_status(GetStatusRequest {}).await?;
-            Some(status.into_inner().advertise_addr)
+            Some(status.advertise_addr)
         };
         let own = own.filter(|addr| !addr.is_empty());
         let addr = own.or_else(|| cluster.managers.into_iter().next()).unwrap_or_default();

@@ -21,8 +21,7 @@ pub(crate) struct Leave {
 impl Leave {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let left =
-            connection.daemon()?.leave(LeaveRequest { force: self.force }).await?.into_inner();
+        let left = connection.daemon()?.leave(LeaveRequest { force: self.force }).await?;
         output::line("Node left the swarm.")?;
         if !left.disconnected_containers.is_empty() {
             output::note(format_args!(

@@ -20,8 +20,8 @@ pub(crate) struct Unlock {}
 impl Unlock {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let mut daemon = connection.daemon()?;
-        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+        let daemon = connection.daemon()?;
+        let status = daemon.get_status(GetStatusRequest {}).await?;
         match status.state() {
             State::Locked => {}
             State::Inactive => {

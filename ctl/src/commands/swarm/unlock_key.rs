@@ -26,7 +26,7 @@ pub(crate) struct UnlockKey {
 impl UnlockKey {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let mut control = connection.control();
+        let control = connection.control();
         if self.rotate {
             let request =
                 UpdateClusterRequest { rotate_unlock_key: true, ..UpdateClusterRequest::default() };
@@ -36,7 +36,7 @@ impl UnlockKey {
             }
         }
         let response = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
-        let key = response.into_inner().unlock_key;
+        let key = response.unlock_key;
         if key.is_empty() {
             return Err(Error::Failed(
                 "no unlock key is set: enable autolock with `swarmctl update --autolock=true`"

@@ -87,8 +87,8 @@ impl Update {
     }
 
     async fn update(&self, connection: &Connection) -> Result<(), Error> {
-        let mut control = connection.control();
-        let cluster = control.get_cluster(GetClusterRequest {}).await?.into_inner();
+        let control = connection.control();
+        let cluster = control.get_cluster(GetClusterRequest {}).await?;
         let cluster = cluster.cluster.unwrap_or_default();
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
@@ -108,7 +108,6 @@ impl Update {
             let updated = control
                 .update_cluster(request)
                 .await?
-                .into_inner()
                 .cluster
                 .and_then(|cluster| cluster.spec)
                 .unwrap_or_default();
@@ -136,7 +135,7 @@ impl Update {
         }
         if spec.autolock_managers && !stored.autolock_managers {
             let key = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
-            output::text(unlock_instructions(&key.into_inner().unlock_key))?;
+            output::text(unlock_instructions(&key.unlock_key))?;
         }
         Ok(())
     }

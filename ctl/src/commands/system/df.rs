@@ -77,12 +77,7 @@ impl Objects {
         let request = ListVolumesRequest { with_sizes: true };
         let volumes = connection.volumes()?.list(request).await?;
         let cache = connection.build_cache()?.get_usage(GetUsageRequest {}).await?;
-        Ok(Self {
-            images: images.into_inner(),
-            containers: containers.into_inner().containers,
-            volumes: volumes.into_inner().volumes,
-            cache: cache.into_inner(),
-        })
+        Ok(Self { images, containers: containers.containers, volumes: volumes.volumes, cache })
     }
 
     fn rows(&self) -> Vec<Row> {

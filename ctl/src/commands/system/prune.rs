@@ -71,27 +71,27 @@ impl Prune {
             }
         }
         // First, because they use images and volumes.
-        let mut containers = connection.local_containers()?;
+        let containers = connection.local_containers()?;
         let filters = self.flags.texts();
-        let pruned = containers.prune(PruneRequest { filters }).await?.into_inner();
+        let pruned = containers.prune(PruneRequest { filters }).await?;
         print_deleted("Containers", &pruned.ids)?;
         let mut reclaimed_bytes = pruned.reclaimed_bytes;
         let filters = self.flags.texts();
         let request = PruneNetworksRequest { filters };
         let pruned = connection.local_networks()?.prune(request).await?;
-        print_deleted("Networks", &pruned.into_inner().names)?;
+        print_deleted("Networks", &pruned.names)?;
         if self.volumes {
             let with_named = self.includes_named_volumes();
             let names = volume::unused(&connection, with_named, selection.filters()).await?;
             let request = PruneVolumesRequest { names };
-            let pruned = connection.volumes()?.prune(request).await?.into_inner();
+            let pruned = connection.volumes()?.prune(request).await?;
             print_deleted("Volumes", &pruned.removed)?;
             reclaimed_bytes += pruned.reclaimed_bytes;
         }
         // Before the images, whose layers it keeps. It has no labels that a filter could select.
         if self.flags.filters.is_empty() {
             let pruned = connection.build_cache()?.prune(builds::PruneRequest::default()).await?;
-            reclaimed_bytes += pruned.into_inner().reclaimed_bytes;
+            reclaimed_bytes += pruned.reclaimed_bytes;
         }
         let pruned = self.prune_images(&connection, &selection).await?;
         print_deleted("Images", &[pruned.untagged, pruned.deleted].concat())?;
@@ -103,10 +103,10 @@ impl Prune {
         connection: &Connection,
         selection: &Selection<'_>,
     ) -> Result<PruneImagesResponse, Error> {
-        let mut images = connection.images()?;
+        let images = connection.images()?;
         let mut ids = vec![];
         if !self.flags.filters.is_empty() {
-            let list = images.list(ListImagesRequest {}).await?.into_inner();
+            let list = images.list(ListImagesRequest {}).await?;
             let found = list
                 .images
                 .into_iter()
@@ -118,7 +118,7 @@ impl Prune {
             }
         }
         let request = PruneImagesRequest { all: self.all, ids };
-        Ok(images.prune(request).await?.into_inner())
+        Ok(images.prune(request).await?)
     }
 }
 
@@ -153,15 +153,15 @@ impl Unused {
         let containers = connection.local_containers()?.list(request).await?;
         let networks = connection.local_networks()?.list(ListNetworksRequest {}).await?;
         let images = connection.images()?.list(ListImagesRequest {}).await?;
-        let mut volumes = connection.volumes()?;
+        let volumes = connection.volumes()?;
         let volumes = volumes.list(ListVolumesRequest::default()).await?;
         let cache = connection.build_cache()?.get_usage(builds::GetUsageRequest {}).await?;
         let objects = Objects {
-            cache: cache.into_inner(),
-            containers: containers.into_inner().containers,
-            networks: networks.into_inner().networks,
-            images: images.into_inner().images,
-            volumes: volumes.into_inner().volumes,
+            cache,
+            containers: containers.containers,
+            networks: networks.networks,
+            images: images.images,
+            volumes: volumes.volumes,
         };
         Ok(Self::new(prune, selection, &objects))
     }

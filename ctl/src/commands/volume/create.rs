@@ -38,8 +38,8 @@ impl Create {
             options: self.opt.into_iter().collect(),
             labels: self.label.into_iter().collect(),
         };
-        let mut volumes = host.connect().await?.volumes()?;
-        let created = volumes.create(request).await?.into_inner();
+        let volumes = host.connect().await?.volumes()?;
+        let created = volumes.create(request).await?;
         output::line(created.volume.unwrap_or_default().name)?;
         Ok(())
     }

@@ -54,7 +54,7 @@ impl Export {
 
     async fn write(&self, host: &Host, path: Option<PathBuf>) -> Result<(), Error> {
         let output = ArchiveOutput::new(path)?;
-        let mut volumes = host.connect().await?.volumes()?;
+        let volumes = host.connect().await?.volumes()?;
         let request = ExportVolumeRequest { name: self.name.clone(), no_pause: !self.pause };
         let mut chunks = match volumes.export(request).await {
             Err(status) if status.message().contains("no such volume") => {
@@ -63,7 +63,7 @@ impl Export {
                     Error::Refused(status)
                 )));
             }
-            response => response?.into_inner(),
+            response => response?,
         };
         let progress = Progress::new();
         let activity = format!("exporting volume {}", self.name);

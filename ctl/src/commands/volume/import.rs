@@ -42,7 +42,7 @@ impl Import {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let upload = Upload::open(&self.file).await?;
         let connection = host.connect().await?;
-        let mut volumes = connection.volumes()?;
+        let volumes = connection.volumes()?;
         let progress = Progress::new();
         let activity = format!("importing volume {}", self.name);
         let message = |chunk: Option<Bytes>| match chunk {
@@ -71,12 +71,12 @@ impl Import {
 
 /// All nodes but the one that has received the archive.
 async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let key = connection.node().unwrap_or("self").to_owned();
-    let own = control.get_node(GetNodeRequest { key }).await?.into_inner();
+    let own = control.get_node(GetNodeRequest { key }).await?;
     let own = own.node.and_then(|view| view.node).unwrap_or_default();
     let list = control.list_nodes(ListNodesRequest::default()).await?;
-    let views = list.into_inner().nodes.into_iter();
+    let views = list.nodes.into_iter();
     let nodes = views.filter_map(|view| view.node);
     let others = nodes.filter(|node| node.id != own.id).map(Node::try_from);
     Ok(others.collect::<Result<Vec<_>, _>>()?)

@@ -34,9 +34,9 @@ impl Inspect {
 }
 
 pub(crate) async fn find(connection: &Connection, name: String) -> Result<Value, Error> {
-    let mut volumes = connection.volumes()?;
+    let volumes = connection.volumes()?;
     let found = volumes.inspect(InspectVolumeRequest { name }).await?;
-    Ok(object(found.into_inner().volume.unwrap_or_default()))
+    Ok(object(found.volume.unwrap_or_default()))
 }
 
 fn object(volume: Volume) -> Value {

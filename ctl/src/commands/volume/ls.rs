@@ -47,7 +47,7 @@ impl Ls {
         let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
             let request = ListVolumesRequest { with_sizes };
             let list = connection.volumes()?.list(request).await?;
-            let selected = select(list.into_inner().volumes, &filters);
+            let selected = select(list.volumes, &filters);
             Ok(selected.iter().map(columns).collect())
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);

@@ -75,7 +75,7 @@ pub(crate) async fn needed_volumes(
 ) -> Result<Vec<String>, Error> {
     let request = ListNeededVolumesRequest { key: key.to_owned() };
     let needed = connection.control().list_needed_volumes(request).await?;
-    Ok(needed.into_inner().volumes)
+    Ok(needed.volumes)
 }
 
 /// Moves all volumes that services need away from a node, one after the other, and returns them. A failure does
@@ -108,7 +108,7 @@ async fn move_volume(
     request: MoveVolumeRequest,
     tried: &mut BTreeSet<String>,
 ) -> Result<BTreeSet<String>, Error> {
-    let id = connection.control().move_volume(request).await?.into_inner().id;
+    let id = connection.control().move_volume(request).await?.id;
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
@@ -140,13 +140,12 @@ async fn move_volume(
 
 /// Shows the progress of a move until it has ended.
 async fn wait(connection: &Connection, id: u64) -> Result<GetVolumeMoveResponse, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let progress = Progress::new();
     let mut answered_at = Instant::now();
     loop {
         match control.get_volume_move(GetVolumeMoveRequest { id }).await {
-            Ok(response) => {
-                let view = response.into_inner();
+            Ok(view) => {
                 if view.has_ended {
                     return Ok(view);
                 }

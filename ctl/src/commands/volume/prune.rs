@@ -41,7 +41,7 @@ impl Prune {
         let connection = host.connect().await?;
         let names = unused(&connection, all, &filters).await?;
         let request = PruneVolumesRequest { names };
-        let pruned = connection.volumes()?.prune(request).await?.into_inner();
+        let pruned = connection.volumes()?.prune(request).await?;
         for name in pruned.removed {
             output::line(format!("Deleted: {name}"))?;
         }

@@ -23,7 +23,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut volumes = host.connect().await?.volumes()?;
+        let volumes = host.connect().await?.volumes()?;
         let mut errors = vec![];
         for name in self.volumes {
             let request = RemoveVolumeRequest { name: name.clone() };

@@ -34,7 +34,7 @@ impl Update {
             removed_labels: self.label_rm,
             added_labels: self.label_add.into_iter().collect(),
         };
-        let mut volumes = host.connect().await?.volumes()?;
+        let volumes = host.connect().await?.volumes()?;
         volumes.update(request).await?;
         output::line(self.name)?;
         Ok(())

@@ -5,6 +5,7 @@ use std::pin::Pin;
 
 use futures::Stream;
 use proto::local as wire;
+use proto::rpc::Responses;
 use tonic::{Request, Response, Status};
 use types::Timestamp;
 
@@ -139,9 +140,10 @@ impl wire::local_containers_server::LocalContainers for Recorder {
         Err(Status::unimplemented("no test needs it"))
     }
 
-    type ExportStream = Pin<Box<dyn Stream<Item = Result<wire::ExportResponse, Status>> + Send>>;
-
-    async fn export(&self, _: Request<wire::ExportRequest>) -> GrpcResult<Self::ExportStream> {
+    async fn export(
+        &self,
+        _: Request<wire::ExportRequest>,
+    ) -> GrpcResult<Responses<wire::ExportResponse>> {
         Err(Status::unimplemented("no test needs it"))
     }
 }

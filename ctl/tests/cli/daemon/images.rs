@@ -4,7 +4,8 @@ use std::pin::Pin;
 
 use futures::{Stream, StreamExt as _};
 use proto::daemon as wire;
-use tonic::{Request, Response, Status, Streaming};
+use proto::rpc::{Responses, Streaming};
+use tonic::{Request, Response, Status};
 
 use super::{GrpcResult, Recorder, lock};
 
@@ -73,13 +74,17 @@ impl wire::images_server::Images for Recorder {
         Err(Status::not_found("no such image"))
     }
 
-    type PullStream = futures::stream::Empty<Result<wire::PullResponse, Status>>;
-    async fn pull(&self, _: Request<wire::PullRequest>) -> GrpcResult<Self::PullStream> {
+    async fn pull(
+        &self,
+        _: Request<wire::PullRequest>,
+    ) -> GrpcResult<Responses<wire::PullResponse>> {
         Err(Status::not_found("no such image"))
     }
 
-    type PushStream = futures::stream::Empty<Result<wire::PushResponse, Status>>;
-    async fn push(&self, _: Request<wire::PushRequest>) -> GrpcResult<Self::PushStream> {
+    async fn push(
+        &self,
+        _: Request<wire::PushRequest>,
+    ) -> GrpcResult<Responses<wire::PushResponse>> {
         Err(Status::not_found("no such image"))
     }
 
@@ -87,8 +92,10 @@ impl wire::images_server::Images for Recorder {
         Err(Status::not_found("no such image"))
     }
 
-    type SaveStream = futures::stream::Empty<Result<wire::SaveResponse, Status>>;
-    async fn save(&self, _: Request<wire::SaveRequest>) -> GrpcResult<Self::SaveStream> {
+    async fn save(
+        &self,
+        _: Request<wire::SaveRequest>,
+    ) -> GrpcResult<Responses<wire::SaveResponse>> {
         Err(Status::not_found("no such image"))
     }
 

@@ -25,14 +25,14 @@ async fn permissions_reach_the_node_of_the_task_only() {
     let task = Task { node_id: Some(NodeId::from_number(2)), ..types::testing::task(7) };
     fixture.propose(vec![Action::Create(Object::from(task))]).await;
     let mut agent = fixture.register(2).await.unwrap();
-    let mut leader = DispatcherClient::new(fixture.connect(1));
-    let mut permit = async |node: u128, task| {
+    let leader = DispatcherClient::new(fixture.connect(1));
+    let permit = async |node: u128, task| {
         let message = wire::PermitContainerRequest {
             node_id: NodeId::from_number(node).to_string(),
             request: Some((&request(task)).into()),
         };
         let response = leader.permit_container(message).await;
-        response.map(|response| response.into_inner().permission_id)
+        response.map(|response| response.permission_id)
     };
     let id = permit(2, 7).await.unwrap();
     for (node, task, expected) in

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use proto::dispatcher::dispatcher_client::DispatcherClient;
 use proto::dispatcher::{self as wire, agent_message, manager_message};
+use proto::rpc::Streaming;
 use store::testing::LocalProposer;
 use store::{Action, LoopMonitor, Object, Propose, ProposeError, Store};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
 use types::node::{NodeState, NodeStatus};
 use types::{Cluster, Node, NodeId, Task, TaskId, TaskState, TaskStatus, Version};
 
@@ -146,7 +147,7 @@ impl Agent {
             let stream = ReceiverStream::new(queue);
             DispatcherClient::new(channel).session(stream).await
         };
-        let incoming = agent.await?.into_inner();
+        let incoming = agent.await?;
         Ok(Self { outgoing: Some(outgoing), incoming, key })
     }
 

@@ -111,7 +111,7 @@ struct Reader {
 impl Reader {
     /// The oldest heartbeat receives the error that ends the stream.
     async fn run(self, mut queued: mpsc::Receiver<Heartbeat>) {
-        let mut client = match self.peers.client(&self.addr, Lane::Control).await {
+        let client = match self.peers.client(&self.addr, Lane::Control).await {
             Ok(client) => client,
             Err(error) => {
                 if let Ok((_, reply)) = queued.try_recv() {
@@ -126,7 +126,7 @@ impl Reader {
             request
         });
         let read = async {
-            let mut responses = client.append_entries(requests).await?.into_inner();
+            let mut responses = client.append_entries(requests).await?;
             while let Some(response) = responses.message().await? {
                 self.deliver(response);
             }

@@ -19,9 +19,9 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend, RPCTypes, RaftNetworkFactory};
 use proto::raft as pb;
 use proto::raft::raft_client::RaftClient;
+use proto::rpc::Streaming;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 use super::codec::{self, Malformed};
 use super::heartbeats::Heartbeats;
@@ -161,7 +161,7 @@ impl PeerClient {
         let (reply, response) = oneshot::channel();
         // It outlasts the election, so that a late response still shows how slow the network is.
         self.peers.continue_with(async move {
-            let ask = |mut client: RaftClient<Channel>| async move {
+            let ask = |client: RaftClient| async move {
                 let sent_at = Instant::now();
                 let response =
                     if pre { client.pre_vote(request).await } else { client.vote(request).await };
@@ -233,12 +233,12 @@ impl PeerClient {
         let eighths = u32::try_from(bytes / (8 << 20)).unwrap_or(u32::MAX);
         let timeout = SNAPSHOT_TIMEOUT.saturating_mul(eighths.saturating_add(1));
         let chunks = chunks(request, state);
-        let sent = self
-            .peers
-            .call(&addr, lane, timeout, |mut client| async move {
-                client.install_snapshot(chunks).await
-            })
-            .await;
+        let sent =
+            self.peers
+                .call(&addr, lane, timeout, |client| async move {
+                    client.install_snapshot(chunks).await
+                })
+                .await;
         let response = self.outcome(RPCTypes::InstallSnapshot, lane, sent)?;
         tracing::info!(member = self.target, addr, bytes, "snapshot sent");
         Ok(response)
@@ -271,7 +271,7 @@ impl PeerClient {
                 &addr,
                 Lane::Entries,
                 self.shared.timeouts.scaled(OPEN_TIMEOUT),
-                |mut client| async move { client.append_entries(requests).await },
+                |client| async move { client.append_entries(requests).await },
             )
             .await;
         // Only an answer to a request shows that the member works.
@@ -300,7 +300,7 @@ impl PeerClient {
     async fn next_response(
         &self,
         addr: &str,
-        responses: &mut tonic::Streaming<pb::AppendEntriesResponse>,
+        responses: &mut Streaming<pb::AppendEntriesResponse>,
         unanswered: &AtomicUsize,
     ) -> RpcResult<Option<StreamAppendResult<TypeConfig>>> {
         let response = self.receive(addr, responses, unanswered).await.transpose();
@@ -316,7 +316,7 @@ impl PeerClient {
     async fn receive(
         &self,
         addr: &str,
-        responses: &mut tonic::Streaming<pb::AppendEntriesResponse>,
+        responses: &mut Streaming<pb::AppendEntriesResponse>,
         unanswered: &AtomicUsize,
     ) -> Result<Option<pb::AppendEntriesResponse>, CallError> {
         let mut was_waiting = false;
@@ -419,7 +419,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
                 &self.addr(),
                 Lane::Control,
                 self.shared.timeouts.scaled(option.soft_ttl()),
-                |mut client| async move { client.transfer_leader(request).await },
+                |client| async move { client.transfer_leader(request).await },
             )
             .await
             .map_err(|e| self.rpc_error(RPCTypes::TransferLeader, e))?;

@@ -1,13 +1,13 @@
 //! Handles requests of other members.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::{Stream, StreamExt as _};
+use futures::StreamExt as _;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
 };
 use proto::raft as pb;
+use proto::rpc::{Responses, Streaming};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -17,10 +17,6 @@ use super::shared_state::SharedState;
 use super::types::TypeConfig;
 use crate::snapshot::Snapshot;
 use crate::transport::removed_status;
-
-/// Responses to a stream of entries.
-pub(crate) type AppendResponses =
-    Pin<Box<dyn Stream<Item = Result<pb::AppendEntriesResponse, Status>> + Send>>;
 
 /// Largest accepted state, which must fit into memory twice.
 const STATE_BYTES_MAX: u64 = 16 << 30;
@@ -40,8 +36,8 @@ impl Core {
 
     pub(crate) async fn serve_append(
         &self,
-        mut requests: tonic::Streaming<pb::AppendEntriesRequest>,
-    ) -> Result<AppendResponses, Status> {
+        mut requests: Streaming<pb::AppendEntriesRequest>,
+    ) -> Result<Responses<pb::AppendEntriesResponse>, Status> {
         // The first request identifies the sender of the stream.
         let Some(first) = requests.message().await? else {
             return Ok(Box::pin(futures::stream::empty()));
@@ -110,7 +106,7 @@ impl Core {
 
     pub(crate) async fn serve_snapshot(
         &self,
-        mut chunks: tonic::Streaming<pb::SnapshotChunk>,
+        mut chunks: Streaming<pb::SnapshotChunk>,
     ) -> Result<pb::InstallSnapshotResponse, Status> {
         use pb::snapshot_chunk::Part;
         let Some(pb::SnapshotChunk { part: Some(Part::Request(request)) }) =

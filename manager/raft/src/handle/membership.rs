@@ -232,7 +232,7 @@ impl Inner {
         let timeout = Duration::from_millis(self.options.health_check_ms);
         let answered = self
             .peers
-            .call(addr, Lane::Control, timeout, |mut client| async move {
+            .call(addr, Lane::Control, timeout, |client| async move {
                 client.health(pb::HealthRequest {}).await
             })
             .await;
@@ -277,7 +277,7 @@ impl Inner {
         let peers = self.peers.clone();
         let token = self.token.clone();
         self.tasks.spawn(async move {
-            let call = peers.call(&addr, Lane::Control, NOTICE_TIMEOUT, |mut client| async move {
+            let call = peers.call(&addr, Lane::Control, NOTICE_TIMEOUT, |client| async move {
                 client.notify_removed(pb::NotifyRemovedRequest { id }).await
             });
             let result = tokio::select! {
@@ -319,7 +319,7 @@ impl Inner {
         let budget = self.options.health_check_ms + self.options.catch_up_timeout_ms;
         let answered = self
             .peers
-            .call(remote, Lane::Entries, Duration::from_millis(budget), |mut client| async move {
+            .call(remote, Lane::Entries, Duration::from_millis(budget), |client| async move {
                 client.add_member(request).await
             })
             .await;
@@ -331,7 +331,7 @@ impl Inner {
         let timeout = Duration::from_millis(self.options.proposal_timeout_ms);
         let answered = self
             .peers
-            .call(remote, Lane::Entries, timeout, |mut client| async move {
+            .call(remote, Lane::Entries, timeout, |client| async move {
                 client.remove_member(request).await
             })
             .await;

@@ -88,7 +88,7 @@ impl Inner {
         let connect = |addr: String, lane| {
             let peers = self.peers.clone();
             async move {
-                let health = peers.call(&addr, lane, limit, |mut client| async move {
+                let health = peers.call(&addr, lane, limit, |client| async move {
                     client.health(pb::HealthRequest {}).await
                 });
                 health.await.is_ok()

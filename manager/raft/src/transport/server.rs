@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use proto::raft as pb;
 use proto::raft::raft_server;
-use tonic::{Request, Response, Status, Streaming};
+use proto::rpc::{Responses, Streaming};
+use tonic::{Request, Response, Status};
 
 use crate::{Admission, Error, Raft};
 
@@ -34,12 +35,10 @@ type GrpcResult<T> = Result<Response<T>, Status>;
 
 #[boxed::future]
 impl raft_server::Raft for GrpcService {
-    type AppendEntriesStream = crate::core::AppendResponses;
-
     async fn append_entries(
         &self,
         request: Request<Streaming<pb::AppendEntriesRequest>>,
-    ) -> GrpcResult<Self::AppendEntriesStream> {
+    ) -> GrpcResult<Responses<pb::AppendEntriesResponse>> {
         self.raft.inner.core.serve_append(request.into_inner()).await.map(Response::new)
     }
 

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use http_body_util::Full;
+use prost::Message;
 use tokio::sync::watch;
 use tower::ServiceExt as _;
 use transport::Tls;
@@ -13,6 +14,7 @@ use worker::events::Journal;
 
 use super::*;
 use crate::LocalNodeStatus;
+use crate::authorize::rules;
 use crate::control_proxy::ControlProxy;
 
 /// Sends an RPC of a local user through the gate, and returns the audit events.
@@ -20,7 +22,7 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
     let journal = Journal::default();
     let control = ControlProxy::new(watch::channel(LocalNodeStatus::default()).1);
     let registry = Arc::new(|_: &_| CertificateStatus::Removed);
-    let policy = Policy::new(RULES.iter().copied(), Tls::new(None).unwrap(), registry);
+    let policy = Policy::new(rules(), Tls::new(None).unwrap(), registry);
     let gate = Gate::new(policy.unwrap(), &Audit::new(&control, &journal));
     let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
     let body = [&[0][..], &length, &message.encode_to_vec()].concat();
@@ -39,18 +41,18 @@ async fn call(path: &str, message: &impl Message, status: Status) -> Vec<Event> 
 async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
     let looks = ["Get", "List", "Watch", "Inspect", "Plan", "Wait"];
     let other_reads = ["Control/ServiceLogs", "Containers/ReadLogs", "Images/Verify"];
-    for path in proto::RPCS {
-        let (_, callers) = RULES.iter().find(|(rpc, _)| rpc == path).unwrap();
+    for path in proto::rpc_paths() {
+        let rpcs::Row { callers, recording, .. } = rpcs::find(path).unwrap();
         let name = short_name(path);
         let (service, method) = name.split_once('/').unwrap();
         let events = call(path, &(), Status::ok("")).await;
         let is_read = looks.iter().any(|word| method.starts_with(word)) && method != "GetUnlockKey";
         if !callers.contains(&Caller::Local) || is_read || other_reads.contains(&name) {
             assert_eq!(events, [], "{path}");
-        } else if IN_RAFT_LOG.contains(&name) {
+        } else if matches!(recording, Recording::InRaftLog) {
             // This service has no API without the caller.
             assert_eq!((service, events.len()), ("Control", 0), "{path}");
-        } else if SESSIONS.contains(&name) {
+        } else if matches!(recording, Recording::Session) {
             let request =
                 ContainerRequest { method: method.to_owned(), ..ContainerRequest::default() };
             assert!(request.events().is_some(), "{path}");
@@ -60,9 +62,15 @@ async fn every_rpc_that_changes_something_or_enters_a_container_is_audited() {
             assert_eq!(authors.collect::<Vec<_>>(), [("user 7", method)], "{path}");
         }
     }
-    for name in [READS, IN_RAFT_LOG, SESSIONS].concat() {
-        assert!(proto::RPCS.iter().any(|path| short_name(path) == name), "{name}");
-    }
+}
+
+/// A valid request for many RPCs.
+#[derive(Message)]
+struct Pair {
+    #[prost(string, tag = "1")]
+    first: String,
+    #[prost(string, tag = "2")]
+    second: String,
 }
 
 #[tokio::test]
@@ -79,7 +87,7 @@ async fn records_contain_names_and_failures_but_no_keys() {
         ("Daemon/Unlock", ["daemon", "", ""]),
         ("Daemon/Join", ["daemon", "", ""]),
     ] {
-        let path = proto::RPCS.iter().find(|path| short_name(path) == name);
+        let path = proto::rpc_paths().find(|path| short_name(path) == name);
         let events = call(path.unwrap(), &message, Status::not_found("missing")).await;
         let results = events.iter().map(|event| (&*event.action, event.attribute("error")));
         assert_eq!(results.collect::<Vec<_>>(), [("request", ""), ("fail", "missing")]);

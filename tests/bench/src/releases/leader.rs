@@ -36,7 +36,7 @@ pub(super) fn cost(results: &mut Results) -> Result<()> {
 async fn enable(leader: &Machine) -> Result<()> {
     let mut control = leader.control().await?;
     let list = control.list_services(ListServicesRequest::default()).await?;
-    for service in list.into_inner().services.into_iter().filter_map(|view| view.service) {
+    for service in list.services.into_iter().filter_map(|view| view.service) {
         let mut spec = service.spec.context("a spec")?;
         spec.labels.insert(AUTOSCALE.to_owned(), "max=10,cpu=0.6".to_owned());
         let version = service.meta.context("a version")?.version;
@@ -55,7 +55,7 @@ async fn enable(leader: &Machine) -> Result<()> {
 async fn settled(leader: &Machine) -> Result<()> {
     eventually("all tasks", async || {
         let list = leader.control().await?.list_services(ListServicesRequest::default()).await?;
-        for view in list.into_inner().services {
+        for view in list.services {
             let problem =
                 view.service.and_then(|service| service.scaling).unwrap_or_default().problem;
             ensure!(

@@ -39,7 +39,7 @@ pub(crate) fn all() -> Vec<Seed> {
         seed("sealed_record", "short", &b"nonce"[..]),
         seed("sealed_record", "parts", vec![0, 2, 1, 2, 3, 0, 1]),
     ];
-    for path in proto::RPCS {
+    for path in proto::rpc_paths() {
         let name = path.trim_start_matches("/swarm.").replace('/', ".");
         seeds.push(seed("rpc_request", &name, [path.as_bytes(), &[0]].concat()));
     }

@@ -12,13 +12,14 @@ use proto::dispatcher::assignments::Kind;
 use proto::dispatcher::dispatcher_server::{Dispatcher, DispatcherServer};
 use proto::dispatcher::{self as wire, agent_message, manager_message};
 use proto::logs::log_broker_server::{LogBroker, LogBrokerServer};
+use proto::rpc::{Encode, Responses, Streaming, streamed};
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use types::{Activity, NodeId, System, Task, TaskId, TaskState, TaskStatus};
 
 use super::machine::{Machine, Sim};
@@ -137,12 +138,10 @@ impl Dispatcher for Service {
         Err(Status::unimplemented("agents do not send this"))
     }
 
-    type SessionStream = ReceiverStream<Result<wire::ManagerMessage, Status>>;
-
     async fn session(
         &self,
         request: Request<Streaming<wire::AgentMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    ) -> Result<Response<Responses<Box<dyn Encode>>>, Status> {
         let leader = self.leader.borrow().clone();
         if let Some(leader) = leader {
             let mut status = Status::failed_precondition("not the leader");
@@ -160,22 +159,21 @@ impl Dispatcher for Service {
             answers_heartbeats: true,
         };
         self.sessions.send(session).await.map_err(|_| Status::unavailable("test is over"))?;
-        Ok(Response::new(ReceiverStream::new(stream)))
+        let boxed = |message: wire::ManagerMessage| Box::new(message) as Box<dyn Encode>;
+        Ok(streamed(futures::TryStreamExt::map_ok(ReceiverStream::new(stream), boxed)))
     }
 }
 
 #[boxed::future]
 impl LogBroker for Service {
-    type PublishStream = ReceiverStream<Result<proto::logs::BrokerMessage, Status>>;
-
     async fn publish(
         &self,
         request: Request<Streaming<proto::logs::PublishMessage>>,
-    ) -> Result<Response<Self::PublishStream>, Status> {
+    ) -> Result<Response<Responses<proto::logs::BrokerMessage>>, Status> {
         let (outgoing, stream) = mpsc::channel(64);
         let publisher = Publisher { incoming: request.into_inner(), outgoing };
         drop(self.publishers.try_send(publisher));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(streamed(ReceiverStream::new(stream)))
     }
 }
 

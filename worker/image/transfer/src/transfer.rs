@@ -12,6 +12,7 @@ use oci::Digest;
 use proto::images::image_transfer_client::ImageTransferClient;
 use proto::images::image_transfer_server::ImageTransfer;
 use proto::images::{GetImageRequest, GetImageResponse, GetLayerRequest, GetLayerResponse};
+use proto::rpc::{Responses, Streaming, streamed};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -140,8 +141,6 @@ impl ImageTransferService {
 
 #[boxed::future]
 impl ImageTransfer for ImageTransferService {
-    type GetLayerStream = ReceiverStream<Result<GetLayerResponse, Status>>;
-
     async fn get_image(
         &self,
         request: Request<GetImageRequest>,
@@ -159,7 +158,7 @@ impl ImageTransfer for ImageTransferService {
     async fn get_layer(
         &self,
         request: Request<GetLayerRequest>,
-    ) -> Result<Response<Self::GetLayerStream>, Status> {
+    ) -> Result<Response<Responses<GetLayerResponse>>, Status> {
         let node = caller(&request)?;
         let image = digest(&request.get_ref().image_digest)?;
         let (documents, permit) = self.documents(node, image).await?;
@@ -187,7 +186,7 @@ impl ImageTransfer for ImageTransferService {
             permissions.allow(node, image);
             drop(permit);
         }));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(streamed(ReceiverStream::new(stream)))
     }
 }
 
@@ -259,7 +258,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
 /// Client of the service on another node.
 #[derive(Clone)]
 pub(crate) struct Peer {
-    client: ImageTransferClient<Channel>,
+    client: ImageTransferClient,
 }
 
 impl Peer {
@@ -271,7 +270,7 @@ impl Peer {
     async fn image(&self, image: Digest) -> Result<GetImageResponse, Status> {
         let digest = image.to_string();
         let response = self.client.clone().get_image(GetImageRequest { digest }).await?;
-        Ok(response.into_inner())
+        Ok(response)
     }
 
     pub(crate) async fn signatures(&self, image: Digest) -> Result<Vec<Signature>, Status> {
@@ -291,12 +290,12 @@ impl Peer {
         let request =
             GetLayerRequest { image_digest: image.to_string(), diff_id: layer.to_string() };
         let response = self.client.clone().get_layer(request).await?;
-        Ok(LayerStream(response.into_inner()))
+        Ok(LayerStream(response))
     }
 }
 
 /// The archive of a layer from another node.
-pub(crate) struct LayerStream(tonic::Streaming<GetLayerResponse>);
+pub(crate) struct LayerStream(Streaming<GetLayerResponse>);
 
 impl LayerStream {
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, Status> {
@@ -364,7 +363,7 @@ mod tests {
         assert_eq!(Digest::of(&documents.get_ref().manifests[0]), image);
         let layer = Digest::of(b"a layer of another image");
         let denied = service.get_layer(layer_request(node, image, layer)).await;
-        assert_eq!(denied.unwrap_err().code(), Code::PermissionDenied);
+        assert_eq!(denied.err().unwrap().code(), Code::PermissionDenied);
     }
 
     #[tokio::test]

@@ -6,14 +6,15 @@ use background::blocking;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{ExecRequest, ExecResponse, StartAttach};
+use proto::rpc::{Responses, Streaming};
 use runtime::log::{LineEnd, Reader, Start, Stream};
 use runtime::{Container, ExecProcess};
 use tokio::sync::mpsc;
-use tonic::{Status, Streaming};
+use tonic::Status;
 use worker_api::containers::Attachment;
 
 use super::exec::{connect, response, size};
-use super::{ExitCode, Responses, Streams, respond};
+use super::{ExitCode, Streams, respond};
 use crate::status;
 
 /// Size of the earlier output in a response, except for a single longer line.

@@ -5,13 +5,14 @@ use std::io;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{self as wire, ExecRequest, ExecResponse, ExecResult, StartExec};
+use proto::rpc::{Responses, Streaming};
 use proto::{EXEC_INPUT_BYTES_MAX, PID_KEY};
 use runtime::spec::{ExecSpec, TerminalSize};
 use runtime::{Container, ExecEvent, ExecProcess};
 use tokio::sync::mpsc;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
-use super::{ExitCode, Responses, Streams, respond};
+use super::{ExitCode, Streams, respond};
 use crate::status;
 
 /// Exit code of a shell for a program that exists but cannot be executed.

@@ -9,14 +9,15 @@ use proto::containers::{
     Change, ChangeKind, GetFileResponse, ListChangesResponse, ReadFilesRequest, ReadFilesResponse,
     WriteFilesRequest, WriteFilesResponse,
 };
+use proto::rpc::{Responses, Streaming};
 use runtime::files::{FileError, FileRequest};
 use runtime::{Error, FileTransfer};
 use tokio_util::task::TaskTracker;
-use tonic::{Status, Streaming};
+use tonic::Status;
 use worker_api::containers::ContainerFiles;
 use worker_api::images::{ChunkReader, chunk_channel, decompress};
 
-use super::{Responses, Streams, respond};
+use super::{Streams, respond};
 use crate::status;
 
 /// Size of the buffer between a client and the process that writes files, in bytes.

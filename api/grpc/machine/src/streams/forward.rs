@@ -8,6 +8,7 @@ use std::time::Duration;
 use background::blocking;
 use proto::containers::forward_request::Request as Part;
 use proto::containers::{ForwardRequest, ForwardResponse, StartForward};
+use proto::rpc::{Responses, Streaming};
 use runtime::ContainerNetwork;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use tokio::io::AsyncWriteExt as _;
@@ -15,11 +16,11 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tonic::{Status, Streaming};
+use tonic::Status;
 use types::network::Protocol;
 use worker_api::containers::listening;
 
-use super::{Responses, Streams, respond};
+use super::{Streams, respond};
 use crate::status;
 
 /// Time limit for a TCP connection, which does not leave the node.

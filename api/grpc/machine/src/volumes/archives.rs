@@ -6,9 +6,10 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
 use proto::daemon::{ExportVolumeRequest, ExportVolumeResponse, ImportVolumeRequest};
+use proto::rpc::Streaming;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 use worker_api::images::chunk_channel;
 use worker_api::volumes::Volumes;
 

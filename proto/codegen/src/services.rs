@@ -1,0 +1,146 @@
+//! Writes the clients, traits and servers of the services. They only name types and paths:
+//! `proto/src/rpc.rs` does the work.
+
+use prost_build::{Comments, Method, Service, ServiceGenerator};
+
+/// RPCs whose implementation encodes its responses itself. The dispatcher encodes the part of its
+/// messages that all agents receive only once.
+const SELF_ENCODING: [&str; 1] = ["/swarm.dispatcher.v1.Dispatcher/Session"];
+
+/// Adds the modules `NAME_client` and `NAME_server` to the package of each service.
+pub(crate) struct Generator;
+
+impl ServiceGenerator for Generator {
+    fn generate(&mut self, mut service: Service, code: &mut String) {
+        // Paths to other packages are relative to this one, but are used one module below it.
+        for method in &mut service.methods {
+            for path in [&mut method.input_type, &mut method.output_type] {
+                if path.starts_with("super::") {
+                    path.insert_str(0, "super::");
+                }
+            }
+        }
+        code.push_str(&client(&service));
+        code.push_str(&server(&service));
+    }
+}
+
+/// `local_containers` for `LocalContainers`.
+pub(crate) fn snake_case(name: &str) -> String {
+    let mut snake = String::new();
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() && !snake.is_empty() {
+            snake.push('_');
+        }
+        snake.push(letter.to_ascii_lowercase());
+    }
+    snake
+}
+
+fn client(service: &Service) -> String {
+    let name = &service.name;
+    let module = snake_case(name);
+    let methods: String =
+        service.methods.iter().map(|method| client_method(service, method)).collect();
+    format!(
+        "pub mod {module}_client {{
+            use super::*;
+            use crate::rpc::*;
+            client_type!({name}Client);
+            impl {name}Client {{ {methods} }}
+        }}"
+    )
+}
+
+/// The comments of the RPC are only at the method of the trait.
+fn client_method(service: &Service, method: &Method) -> String {
+    let Method { name, input_type, output_type, .. } = method;
+    let (parameter, requests) = if method.client_streaming {
+        let stream = format!("impl Stream<Item = {input_type}> + Send + 'static");
+        (format!("requests: {stream}"), "Requests::stream(requests)")
+    } else {
+        (format!("request: {input_type}"), "Requests::single(Box::new(request))")
+    };
+    let (future, function) =
+        if method.server_streaming { ("Opening", "open") } else { ("Call", "call") };
+    let path = path(service, method);
+    format!(
+        "pub fn {name}(&self, {parameter}) -> {future}<{output_type}> {{
+            self.0.{function}({path:?}, {requests})
+        }}"
+    )
+}
+
+fn server(service: &Service) -> String {
+    let Service { name, package, .. } = service;
+    let module = snake_case(name);
+    let comments = documentation(&service.comments);
+    let methods: String =
+        service.methods.iter().map(|method| trait_method(service, method)).collect();
+    let routes: String = service.methods.iter().map(|method| route(service, method)).collect();
+    format!(
+        "pub mod {module}_server {{
+            use std::sync::Arc;
+            use tonic::{{Request, Response, Status}};
+            use super::*;
+            use crate::rpc::*;
+            pub const SERVICE_NAME: &str = \"{package}.{name}\";
+            {comments}
+            #[boxed::future]
+            pub trait {name}: Send + Sync + 'static {{ {methods} }}
+            pub type {name}Server = Server<dyn {name}>;
+            impl {name}Server {{
+                pub fn new(service: impl {name}) -> Self {{ Self::from_arc(Arc::new(service)) }}
+            }}
+            impl Service for dyn {name} {{
+                const NAME: &'static str = SERVICE_NAME;
+                fn route(self: Arc<Self>, call: Incoming) -> Answer {{
+                    match call.path() {{ {routes} _ => Incoming::unimplemented() }}
+                }}
+            }}
+        }}"
+    )
+}
+
+fn trait_method(service: &Service, method: &Method) -> String {
+    let mut request = method.input_type.clone();
+    if method.client_streaming {
+        request = format!("Streaming<{request}>");
+    }
+    let mut response = method.output_type.clone();
+    if SELF_ENCODING.contains(&path(service, method).as_str()) {
+        response = "Box<dyn Encode>".to_owned();
+    }
+    if method.server_streaming {
+        response = format!("Responses<{response}>");
+    }
+    let name = &method.name;
+    let comments = documentation(&method.comments);
+    format!(
+        "{comments}
+        async fn {name}(&self, request: Request<{request}>) -> Result<Response<{response}>, Status>;"
+    )
+}
+
+fn route(service: &Service, method: &Method) -> String {
+    let function = if method.client_streaming { "stream" } else { "single" };
+    let path = path(service, method);
+    let convert = if SELF_ENCODING.contains(&path.as_str()) {
+        "std::convert::identity"
+    } else if method.server_streaming {
+        "many"
+    } else {
+        "one"
+    };
+    format!("{path:?} => call.{function}(self, Self::{}, {convert}),", method.name)
+}
+
+fn path(service: &Service, method: &Method) -> String {
+    format!("/{}.{}/{}", service.package, service.proto_name, method.proto_name)
+}
+
+fn documentation(comments: &Comments) -> String {
+    let mut text = String::from("\n");
+    comments.append_with_indent(0, &mut text);
+    text
+}

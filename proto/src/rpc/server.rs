@@ -1,0 +1,208 @@
+//! The answering side of an RPC: what all generated servers share.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use prost::Message;
+use prost::bytes::Bytes;
+use tonic::body::Body;
+use tonic::codegen::tokio_stream::{self, Stream, StreamExt as _};
+use tonic::codegen::{BoxFuture, http};
+use tonic::server::{Grpc, NamedService};
+use tonic::{Request, Response, Status};
+
+use super::Limits;
+use super::codec::{AnyMessage, Encode, Streaming, decode};
+
+/// The responses of one call, whatever their type.
+type Messages = Responses<Box<dyn Encode>>;
+
+/// The HTTP response to a call.
+pub type Answer = BoxFuture<http::Response<Body>, Infallible>;
+
+/// A method of the trait `S` that takes a request `Q` and returns a response `R`.
+type Method<S, Q, R> =
+    for<'a> fn(
+        &'a S,
+        Request<Q>,
+    ) -> Pin<Box<dyn Future<Output = Result<Response<R>, Status>> + Send + 'a>>;
+
+/// Decodes a request and calls its method.
+type Handler<Undecoded> =
+    Box<dyn FnOnce(Request<Undecoded>) -> BoxFuture<Response<Messages>, Status> + Send>;
+
+/// The stream with which a method responds.
+pub type Responses<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
+
+/// The response of a method that returns a stream.
+pub fn streamed<M>(
+    messages: impl Stream<Item = Result<M, Status>> + Send + 'static,
+) -> Response<Responses<M>> {
+    Response::new(Box::pin(messages))
+}
+
+/// Converts the response of a method that returns one message.
+pub(crate) fn one<M: Encode>(message: M) -> Messages {
+    boxed_one(Box::new(message))
+}
+
+fn boxed_one(message: Box<dyn Encode>) -> Messages {
+    Box::pin(tokio_stream::once(Ok(message)))
+}
+
+/// Converts the response of a method that returns a stream.
+pub(crate) fn many<M: Encode>(messages: Responses<M>) -> Messages {
+    Box::pin(messages.map(|message| Ok(Box::new(message?) as Box<dyn Encode>)))
+}
+
+/// Connects the paths of a service with the methods of its trait. Generated for each `dyn Trait`.
+pub trait Service: Send + Sync + 'static {
+    /// The name of the service with its package, such as `swarm.raft.v1.Raft`.
+    const NAME: &'static str;
+
+    /// Calls the method that the path of `call` selects.
+    fn route(self: Arc<Self>, call: Incoming) -> Answer;
+}
+
+/// An implementation of a service, in the form that tonic's router accepts.
+pub struct Server<S: ?Sized> {
+    service: Arc<S>,
+    limits: Limits,
+}
+
+impl<S: ?Sized> Server<S> {
+    pub(crate) fn from_arc(service: Arc<S>) -> Self {
+        Self { service, limits: Limits::default() }
+    }
+
+    /// Sets the maximum size of a request. The default is 4 MiB.
+    #[must_use]
+    pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+        self.limits.received = bytes;
+        self
+    }
+
+    /// Sets the maximum size of a response. By default, there is none.
+    #[must_use]
+    pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+        self.limits.sent = bytes;
+        self
+    }
+}
+
+impl<S: ?Sized> Clone for Server<S> {
+    fn clone(&self) -> Self {
+        Self { service: Arc::clone(&self.service), limits: self.limits }
+    }
+}
+
+impl<S: Service + ?Sized> NamedService for Server<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S: Service + ?Sized> tower::Service<http::Request<Body>> for Server<S> {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Answer;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
+        Arc::clone(&self.service).route(Incoming { request, limits: self.limits })
+    }
+}
+
+/// A call whose requests have not been read yet.
+pub struct Incoming {
+    request: http::Request<Body>,
+    limits: Limits,
+}
+
+impl Incoming {
+    pub(crate) fn path(&self) -> &str {
+        self.request.uri().path()
+    }
+
+    /// Answers an RPC that has a single request.
+    pub(crate) fn single<S, Q, R>(
+        self,
+        service: Arc<S>,
+        method: Method<S, Q, R>,
+        convert: fn(R) -> Messages,
+    ) -> Answer
+    where
+        S: Service + ?Sized,
+        Q: Message + Default + 'static,
+        R: 'static,
+    {
+        self.answer_single(Box::new(move |request| {
+            Box::pin(async move {
+                let (metadata, extensions, bytes) = request.into_parts();
+                let request = Request::from_parts(metadata, extensions, decode(bytes)?);
+                Ok(method(&service, request).await?.map(convert))
+            })
+        }))
+    }
+
+    /// Answers an RPC that has a stream of requests.
+    pub(crate) fn stream<S, Q, R>(
+        self,
+        service: Arc<S>,
+        method: Method<S, Streaming<Q>, R>,
+        convert: fn(R) -> Messages,
+    ) -> Answer
+    where
+        S: Service + ?Sized,
+        Q: Message + Default + 'static,
+        R: 'static,
+    {
+        self.answer_stream(Box::new(move |request| {
+            Box::pin(async move {
+                Ok(method(&service, request.map(Streaming::new)).await?.map(convert))
+            })
+        }))
+    }
+
+    /// Answers an RPC that the service does not have, such as one of a later version.
+    pub(crate) fn unimplemented() -> Answer {
+        Box::pin(std::future::ready(Ok(Status::unimplemented("").into_http())))
+    }
+
+    fn answer_single(self, handler: Handler<Bytes>) -> Answer {
+        let mut grpc = self.grpc();
+        Box::pin(async move { Ok(grpc.server_streaming(Once(Some(handler)), self.request).await) })
+    }
+
+    fn answer_stream(self, handler: Handler<tonic::Streaming<Bytes>>) -> Answer {
+        let mut grpc = self.grpc();
+        Box::pin(async move { Ok(grpc.streaming(Once(Some(handler)), self.request).await) })
+    }
+
+    fn grpc(&self) -> Grpc<AnyMessage> {
+        Grpc::new(AnyMessage)
+            .max_decoding_message_size(self.limits.received)
+            .max_encoding_message_size(self.limits.sent)
+    }
+}
+
+/// A handler as the service that tonic expects, and calls once.
+struct Once<Undecoded>(Option<Handler<Undecoded>>);
+
+impl<Undecoded> tower::Service<Request<Undecoded>> for Once<Undecoded> {
+    type Response = Response<Messages>;
+    type Error = Status;
+    type Future = BoxFuture<Response<Messages>, Status>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Undecoded>) -> Self::Future {
+        let handler = self.0.take().expect("tonic calls the service of a request once");
+        handler(request)
+    }
+}

@@ -1,8 +1,7 @@
 //! The store as Raft state machine.
 
-use std::sync::{Mutex, PoisonError};
-
 use event_log::{Entry, EventLog};
+use parking_lot::Mutex;
 use raft::{BoxError, StateMachine};
 use store::{Action, Event, EventRecord, Object, State, Store, Transaction, Watch, codec};
 use types::feature_level::{TIMEOUT_LEVEL, check_support};
@@ -44,7 +43,7 @@ impl StoreStateMachine {
 
     /// Records the events of the transaction that was just applied.
     fn record(&self, version: Version, now: Timestamp, record: EventRecord) {
-        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut applied = self.applied.lock();
         let commit = match applied.try_next() {
             Some(Event::Commit(commit)) => Some(commit),
             // The transaction changed nothing.
@@ -93,7 +92,7 @@ impl StateMachine for StoreStateMachine {
     }
 
     fn restore(&self, index: u64, data: &[u8]) -> Result<(), BoxError> {
-        let decoded = self.decoded.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let decoded = self.decoded.lock().take();
         let state = match decoded.filter(|decoded| decoded.index == index) {
             Some(decoded) => decoded.state,
             None => codec::decode_snapshot(data)?,
@@ -103,7 +102,7 @@ impl StateMachine for StoreStateMachine {
             self.events.skip();
         }
         self.store.replace(state);
-        drop(self.applied.lock().unwrap_or_else(PoisonError::into_inner).try_next());
+        drop(self.applied.lock().try_next());
         Ok(())
     }
 }

@@ -2,8 +2,9 @@
 //! restart policy forbids them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use store::{Change, Event, Object, Store};
 use types::{ServiceId, TaskState};
 
@@ -16,7 +17,7 @@ pub(crate) struct TaskEnds(Arc<Mutex<EndedTasks>>);
 
 impl TaskEnds {
     pub(crate) fn counted(&self) -> EndedTasks {
-        self.lock().clone()
+        self.0.lock().clone()
     }
 
     /// Counts until dropped.
@@ -25,19 +26,15 @@ impl TaskEnds {
         loop {
             match watch.next().await {
                 Event::Commit(commit) => {
-                    let mut ended = self.lock();
+                    let mut ended = self.0.lock();
                     commit.changes.iter().for_each(|change| record(&mut ended, change));
                 }
                 Event::Resync => {
                     let state = store.state();
-                    self.lock().retain(|(service, _), _| state.service(*service).is_some());
+                    self.0.lock().retain(|(service, _), _| state.service(*service).is_some());
                 }
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, EndedTasks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,8 +3,10 @@
 
 mod rpcs;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use api_docker::AuditObject as Object;
 use proto::{CONTAINER_KEY, NODE_KEY};
@@ -80,7 +82,7 @@ impl Audit {
 
     /// Records that a request about an object was refused.
     pub(crate) fn refuse(&self, author: &Author, object: &str, reason: &str) {
-        let Some(others) = self.recent().add(Instant::now()) else {
+        let Some(others) = self.recent.lock().add(Instant::now()) else {
             return;
         };
         let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "")
@@ -88,10 +90,6 @@ impl Audit {
             .with("error", shortened(reason.to_owned()));
         let others = if others > 0 { others.to_string() } else { String::new() };
         self.journal.report(event.by(author).with("others", others));
-    }
-
-    fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the requests that the authorization refuses.

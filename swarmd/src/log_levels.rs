@@ -1,7 +1,8 @@
 //! The log filter, which can change at run time.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::{Registry, reload};
 
@@ -22,7 +23,7 @@ impl LogLevels {
     }
 
     pub fn get(&self) -> String {
-        let filter = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
+        let filter = self.filter.lock();
         filter.clone()
     }
 
@@ -32,7 +33,7 @@ impl LogLevels {
     /// If it is invalid. The previous one stays in force.
     pub fn set(&self, filter: &str) -> Result<(), String> {
         let targets = parse(filter)?;
-        let mut current = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.filter.lock();
         if let Some(layer) = &self.layer {
             let replaced = layer.reload(targets);
             replaced.map_err(|error| format!("failed to replace the log filter: {error}"))?;

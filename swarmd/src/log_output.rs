@@ -53,7 +53,9 @@ impl<W: Write> Write for LogOutput<W> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -62,7 +64,7 @@ mod tests {
 
     impl Write for Buffer {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -85,7 +87,7 @@ mod tests {
             let error = io::Error::other(hostile.to_owned());
             tracing::info!(%hostile, debug = ?hostile, error = &error as &dyn std::error::Error, "{hostile}");
         });
-        let bytes = buffer.0.lock().unwrap().clone();
+        let bytes = buffer.0.lock().clone();
         String::from_utf8(bytes).unwrap()
     }
 
@@ -105,7 +107,7 @@ mod tests {
             .finish();
         let hostile = "a\nforged\u{9b}2J\u{202e}\"b";
         tracing::subscriber::with_default(subscriber, || tracing::info!(hostile, "event"));
-        let text = String::from_utf8(buffer.0.lock().unwrap().clone()).unwrap();
+        let text = String::from_utf8(buffer.0.lock().clone()).unwrap();
         assert_eq!(text.matches('\n').count(), 1, "{text:?}");
         assert!(text.is_ascii(), "{text:?}");
         let event: serde_json::Value = serde_json::from_str(&text).unwrap();

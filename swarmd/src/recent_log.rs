@@ -1,7 +1,9 @@
 //! The latest lines of the log, so that `swarmctl debug bundle` works with every service manager.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Maximum size of all lines.
 const BYTES_MAX: usize = 128 << 10;
@@ -18,7 +20,7 @@ struct Lines {
 
 impl RecentLog {
     pub(crate) fn add(&self, line: &str) {
-        let mut recent = self.lock();
+        let mut recent = self.0.lock();
         recent.bytes += line.len();
         recent.lines.push_back(line.to_owned());
         while recent.bytes > BYTES_MAX
@@ -29,11 +31,7 @@ impl RecentLog {
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {
-        self.lock().lines.iter().cloned().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Lines> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().lines.iter().cloned().collect()
     }
 }
 

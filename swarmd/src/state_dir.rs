@@ -5,8 +5,8 @@ use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::FormatVersion;
 
@@ -153,7 +153,7 @@ impl StateDir {
 
     /// Unlocks the directory. Nothing may be written to it afterwards.
     pub fn unlock(&self) {
-        self.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.lock.lock().take();
     }
 
     pub fn path(&self) -> &Path {

@@ -1,12 +1,13 @@
 //! An executor that simulates containers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use executor::testing::{NoNetworks, SimulatedExecutor};
 use executor::{Controller, Error, Exit, LogStream};
 use futures::StreamExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::logs::{LogLine, LogOptions, LogStreamName};
@@ -63,7 +64,7 @@ impl SimExecutor {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, Container>> {
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.containers.lock()
     }
 }
 

@@ -191,6 +191,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
         &[
             "getrandom",
             "ipnet",
+            "parking_lot",
             "regex-lite",
             "serde",
             "serde_json",
@@ -214,6 +215,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
             "base64",
             "chacha20poly1305",
             "getrandom",
+            "parking_lot",
             "pem",
             "pkcs8",
             "rcgen",
@@ -231,7 +233,10 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ("swarm-scheduler", &[]),
     // The time zones are part of the program.
     ("swarm-orchestrator", &["croner", "jiff"]),
-    ("swarm-store", &["arc-swap", "imbl", "ipnet", "prost", "thiserror", "tokio", "tracing"]),
+    (
+        "swarm-store",
+        &["arc-swap", "imbl", "ipnet", "parking_lot", "prost", "thiserror", "tokio", "tracing"],
+    ),
 ];
 
 /// Expressions that product code must not contain.

@@ -219,7 +219,7 @@ impl Printer {
                 vec![json!({"id": "moby.image.id", "aux": {"ID": id}})]
             }
             (Ok(Some(id)), Format::Text(_)) => {
-                let built = stream(format!("Successfully built {}\n", &id.0.hex()[..12]));
+                let built = stream(format!("Successfully built {}\n", id.0.short()));
                 let tagged =
                     self.names.iter().map(|name| stream(format!("Successfully tagged {name}\n")));
                 [json!({"aux": {"ID": id}}), built].into_iter().chain(tagged).collect()

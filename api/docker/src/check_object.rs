@@ -3,13 +3,11 @@
 use control_api::validate;
 use serde_json::{Map, Value, json};
 use types::container_spec::MountKind;
+use types::docker_names::VXLAN_IDS_OPTION;
 
 use crate::wire::network::NewNetwork;
 use crate::wire::service::ServiceSpec;
 use crate::{Error, refused, request};
-
-/// Docker adds this option to its answers.
-const ALLOCATED_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Checks `{"Service": SPEC}` or `{"Network": NETWORK}` from Docker's answers. Returns `{"Refused":
 /// REASON}` or `{"Differences": [TEXT]}`.
@@ -52,7 +50,7 @@ fn service(wire: Map<String, Value>) -> Result<Vec<String>, Error> {
 
 fn network(mut wire: Map<String, Value>) -> Result<Vec<String>, Error> {
     if let Some(Value::Object(options)) = wire.get_mut("Options") {
-        options.remove(ALLOCATED_OPTION);
+        options.remove(VXLAN_IDS_OPTION);
     }
     let (spec, _) = request::decode::<NewNetwork>(wire)?.into_spec()?;
     validate::network_spec(&spec).map_err(|error| Error::invalid(error.to_string()))?;

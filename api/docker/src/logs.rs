@@ -4,6 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use types::docker_names::{NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL};
 use types::logs::{LogBatch, LogLine, LogOptions, LogStreamName, TaskLogLine};
 use types::{Labels, Timestamp};
 
@@ -172,9 +173,9 @@ fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes
         let details = || {
             let mut details = line.details.clone();
             details.extend([
-                ("com.docker.swarm.node.id".to_owned(), node_id.to_string()),
-                ("com.docker.swarm.service.id".to_owned(), service_id.to_string()),
-                ("com.docker.swarm.task.id".to_owned(), task_id.to_string()),
+                (NODE_ID_LABEL.to_owned(), node_id.to_string()),
+                (SERVICE_ID_LABEL.to_owned(), service_id.to_string()),
+                (TASK_ID_LABEL.to_owned(), task_id.to_string()),
             ]);
             details
         };

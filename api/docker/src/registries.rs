@@ -1,11 +1,12 @@
 //! Calls that use registries: pull, push, login, search, and the description of an image.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
 use oci::manifest::{Descriptor, Document, PlatformFields};
+use parking_lot::Mutex;
 use registry::{self, Client, Credentials};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -77,7 +78,7 @@ async fn pull_one(
         let image::Progress::Unpacking { layer, bytes } = step else {
             return;
         };
-        let mut layers = layers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut layers = layers.lock();
         if layers.is_empty() {
             reporter.offer(first.clone());
         }
@@ -88,7 +89,7 @@ async fn pull_one(
         });
     });
     let pulled = images.pull(name, credentials, on_progress).await?;
-    let layers = std::mem::take(&mut *begun.lock().unwrap_or_else(PoisonError::into_inner));
+    let layers = std::mem::take(&mut *begun.lock());
     if layers.is_empty() {
         progress.send(title).await;
     }
@@ -102,7 +103,7 @@ async fn pull_one(
 }
 
 fn of_layer(layer: Digest, status: &str, detail: &Value) -> Value {
-    json!({"status": status, "progressDetail": detail, "id": &layer.hex()[..12]})
+    json!({"status": status, "progressDetail": detail, "id": layer.short()})
 }
 
 pub(crate) async fn push(request: Request) -> Answer {

@@ -1,7 +1,8 @@
 //! Reports the calls that clients make in vain, because many clients hide such errors.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// Maximum number of reported calls, and the length of each in characters.
 const CALLS_MAX: usize = 100;
@@ -15,7 +16,7 @@ impl UnsupportedCalls {
     /// Logs a call the first time. It must not contain the query, which can have credentials.
     pub(crate) fn report(&self, call: &str) {
         let call: String = call.chars().take(CALL_LEN_MAX).collect();
-        let mut reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.0.lock();
         if reported.len() < CALLS_MAX && reported.insert(call.clone()) {
             tracing::info!(call, "unsupported call of a Docker client");
         }

@@ -6,6 +6,15 @@ use std::str::FromStr;
 /// Length of an ID in characters, as in SwarmKit's `identity` package.
 pub const ID_LEN: usize = 25;
 
+/// Length of an ID or a digest in tables and messages, as in Docker.
+pub const SHORT_ID_LEN: usize = 12;
+
+/// The start of an ID or of the digits of a digest, as tables and messages show it.
+#[must_use]
+pub fn short_id(id: &str) -> &str {
+    &id[..id.floor_char_boundary(SHORT_ID_LEN)]
+}
+
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
 /// The text is not a valid ID.

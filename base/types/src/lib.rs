@@ -17,6 +17,7 @@ pub mod container_spec;
 pub mod cpus;
 pub mod dependency;
 pub mod deployment;
+pub mod docker_names;
 pub mod duration;
 pub mod endpoint_table;
 pub mod escape;
@@ -123,3 +124,8 @@ pub struct Meta {
 
 /// User-defined labels. The order is fixed, which keeps listings stable.
 pub type Labels = std::collections::BTreeMap<String, String>;
+
+/// For serde's `skip_serializing_if`.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

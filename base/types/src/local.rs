@@ -162,12 +162,8 @@ pub struct NetworkEndpoint {
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub driver_options: Labels,
     /// The network with the highest one has the default gateway, and among equal ones the first.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub gateway_priority: i64,
-}
-
-fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
-    *number == T::default()
 }
 
 /// A local container on networks of the swarm, as its node describes it to the managers.

@@ -343,16 +343,11 @@ pub struct JobStatus {
     /// Time at which this run was requested; zero before the first run of a schedule.
     pub last_execution: Timestamp,
     /// The last time of the schedule that was started or skipped.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub scheduled_at: Timestamp,
     /// Number of runs before this one that may still be active.
     #[serde(skip)]
     pub earlier_runs: u64,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "required by serde")]
-fn is_zero(time: &Timestamp) -> bool {
-    !time.is_set()
 }
 
 impl JobStatus {

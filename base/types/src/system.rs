@@ -1,7 +1,9 @@
 //! Clock and random source of a component: those of the machine, or simulated ones.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::Timestamp;
 use crate::id::{OsRandom, RandomSource};
@@ -56,7 +58,7 @@ pub struct SharedRandom(Arc<Mutex<dyn RandomSource + Send>>);
 
 impl RandomSource for SharedRandom {
     fn bytes(&mut self) -> [u8; 16] {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).bytes()
+        self.0.lock().bytes()
     }
 }
 

@@ -7,6 +7,7 @@ use tonic::Code;
 use types::Timestamp;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::deployment::{DeploymentView, Outcome};
+use types::id::SHORT_ID_LEN;
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -26,9 +27,6 @@ const COLUMNS: [Column; 6] = [
 
 /// Maximum number of objects or fields in a summary.
 const NAMES_MAX: usize = 4;
-
-/// Number of digits of a digest in a summary.
-const DIGEST_LEN: usize = 12;
 
 const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
 
@@ -152,7 +150,7 @@ fn field_name(change: &FieldChange) -> String {
         Some(image) if change.field == IMAGE_FIELD => {
             let (name, digest) = split_image(image);
             let old_name = change.old.as_deref().map(|old| split_image(old).0);
-            match digest.get(..DIGEST_LEN) {
+            match digest.get(..SHORT_ID_LEN) {
                 Some(start) if old_name == Some(name) => format!("image {name} ({start})"),
                 Some(_) | None => format!("image {name}"),
             }

@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use proto::control::GetTaskRequest;
 use serde_json::Value;
 use tonic::Code;
+use types::docker_names::SERVICE_NAME_LABEL;
 use types::{ConfigId, SecretId, Task};
 
 use crate::commands::{content, image, network, node, service, volume};
@@ -11,9 +12,6 @@ use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::format::{Format, json};
 use crate::output::object::{container, print_each};
-
-/// Label of a container with the name of its service.
-const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 
 /// Return low-level information on objects of any type
 #[derive(Args, Debug)]
@@ -123,7 +121,7 @@ fn is_prefix(object: &Value, key: &str) -> bool {
 }
 
 fn is_of_service(container: &Value, key: &str) -> bool {
-    container["Config"]["Labels"][SERVICE_LABEL] == key
+    container["Config"]["Labels"][SERVICE_NAME_LABEL] == key
 }
 
 impl Kind {

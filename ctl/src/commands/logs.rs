@@ -4,14 +4,12 @@ use clap::Args;
 use proto::containers::ReadLogsRequest;
 use proto::local::{Container, ListRequest};
 use proto::logs::LogOptions;
+use types::id::short_id;
 
 use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::task_list::truncate;
-
-/// Length of an ID in messages.
-const ID_LEN: usize = 12;
 
 /// Fetch the logs of a container, a task or a service
 #[derive(Args, Debug)]
@@ -65,7 +63,7 @@ impl Logs {
             Some(Container { name, id, .. }) => Err(Error::Failed(format!(
                 "{name} is ambiguous: use `swarmctl service logs {name}` for the service or task, and \
                  `swarmctl logs {}` for the container",
-                truncate(id, ID_LEN)
+                short_id(id).to_owned()
             ))),
         }
     }

@@ -2,9 +2,10 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use proto::builds::builds_client::BuildsClient;
 use proto::containers::containers_client::ContainersClient;
 use proto::control::control_client::ControlClient;
@@ -405,7 +406,7 @@ where
 {
     let first = Arc::new(Mutex::new(Some(first)));
     let connect = move |_: tonic::transport::Uri| {
-        let taken = first.lock().ok().and_then(|mut first| first.take());
+        let taken = first.lock().take();
         let new = taken.is_none().then(&again);
         async move {
             match (taken, new) {

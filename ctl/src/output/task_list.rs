@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use proto::control::{Filter, ListNodesRequest, ListServicesRequest, ListTasksRequest};
 use serde_json::Value;
+use types::id::SHORT_ID_LEN;
 use types::network::PublishedPort;
 use types::node::{NodeState, NodeStatus};
 use types::service::labels::UPDATE_STEPS;
@@ -30,8 +31,7 @@ const COLUMNS: [Column; 8] = [
     shown("Ports", "PORTS"),
 ];
 
-/// Maximum lengths of an ID and an error in tables.
-pub(crate) const ID_LEN: usize = 12;
+/// Maximum length of an error in tables.
 const ERROR_LEN: usize = 30;
 
 /// Output options of task lists.
@@ -119,7 +119,7 @@ impl TaskListOptions {
         };
         let mut id = task.id.to_string();
         if !self.no_trunc && !self.list.quiet {
-            id.truncate(ID_LEN);
+            id.truncate(SHORT_ID_LEN);
         }
         let image = if self.no_trunc {
             &*task.spec.container.image

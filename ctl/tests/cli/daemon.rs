@@ -6,11 +6,12 @@ mod images;
 
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use api_grpc::ControlService;
 use control_api::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember};
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use proto::daemon as wire;
 use proto::daemon::daemon_server::DaemonServer;
 use proto::daemon::images_server::ImagesServer;
@@ -117,32 +118,28 @@ impl Daemon {
 
     /// Sets the state and error of all new tasks.
     pub(crate) fn set_tasks(&self, state: TaskState, err: &str) {
-        *lock(&self.shared.task_state) = (state, err.to_owned());
+        *self.shared.task_state.lock() = (state, err.to_owned());
     }
 
     /// Pauses all new updates with this reason.
     pub(crate) fn pause_updates(&self, reason: &str) {
-        *lock(&self.shared.pause) = Some(reason.to_owned());
+        *self.shared.pause.lock() = Some(reason.to_owned());
     }
 
     /// Sets the container output and the name of a node that does not respond.
     pub(crate) fn set_logs(&self, line: &str, absent: &str) {
-        *lock(&self.shared.logs) = (line.to_owned(), absent.to_owned());
+        *self.shared.logs.lock() = (line.to_owned(), absent.to_owned());
     }
 
     /// Requests to the fakes, in order.
     pub(crate) fn requests(&self) -> Vec<String> {
-        lock(&self.shared.requests).clone()
+        self.shared.requests.lock().clone()
     }
 
     /// The last archive that was received completely.
     pub(crate) fn archive(&self) -> Vec<u8> {
-        lock(&self.shared.archive).clone()
+        self.shared.archive.lock().clone()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().expect("no test panics inside the daemon")
 }
 
 async fn fill(proposer: &LocalProposer, suffix: &str) {
@@ -210,7 +207,7 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
         return vec![];
     };
     let updates = service.previous_spec.is_some() && service.update_status.is_none();
-    if let (true, Some(reason)) = (updates, lock(&shared.pause).clone()) {
+    if let (true, Some(reason)) = (updates, shared.pause.lock().clone()) {
         let status =
             UpdateStatus { state: UpdateState::Paused, message: reason, ..UpdateStatus::default() };
         let service = Service { update_status: Some(status), ..service.clone() };
@@ -247,7 +244,7 @@ fn reconcile(state: &State, service: &Service, shared: &Shared) -> Vec<Action> {
 }
 
 fn task(service: &Service, slot: u64, shared: &Shared) -> Task {
-    let (state, err) = lock(&shared.task_state).clone();
+    let (state, err) = shared.task_state.lock().clone();
     // Ended tasks are not restarted, because no test needs it.
     let desired_state = if state.is_terminal() { TaskState::Shutdown } else { TaskState::Running };
     Task {
@@ -295,7 +292,7 @@ impl LeaderRequests for FakeLogs {
     async fn logs(&self, _: LogSelector, _: LogOptions) -> Result<LogStream, Error> {
         let state = self.0.state();
         let task = state.tasks().next().ok_or_else(|| Error::Logs("no task".to_owned()))?;
-        let (stdout, absent) = lock(&self.1.logs).clone();
+        let (stdout, absent) = self.1.logs.lock().clone();
         let line = |stream, text: String| TaskLogLine {
             service_id: task.service_id,
             task_id: task.id,
@@ -326,7 +323,7 @@ struct Recorder(Arc<Shared>);
 
 impl Recorder {
     fn record(&self, what: String) {
-        lock(&self.0.requests).push(what);
+        self.0.requests.lock().push(what);
     }
 }
 

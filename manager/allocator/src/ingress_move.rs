@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use store::subnets::{SubnetAllocator, VNIS_KEY};
+use store::subnets::SubnetAllocator;
 use store::{Action, AddressOwner, Object, Plan};
+use types::docker_names::VXLAN_IDS_OPTION;
 use types::feature_level::{ADDRESS_CHANGE_LEVEL, supports};
 use types::network::{Subnet, VirtualIp};
 use types::{Network, Node, ServiceId, Task, TaskId, address_conflict};
@@ -63,7 +64,7 @@ impl AllocationPass<'_> {
         let mut automatic = ingress.clone();
         automatic.subnets.clear();
         automatic.spec.pools.clear();
-        automatic.spec.options.remove(VNIS_KEY);
+        automatic.spec.options.remove(VXLAN_IDS_OPTION);
         SubnetAllocator::of(self.state).choose(&automatic).ok()
     }
 

@@ -5,10 +5,8 @@ use std::sync::Arc;
 use event_log::{EventStream, Recorded};
 use futures::StreamExt as _;
 use transport::authorize::Caller;
+use types::docker_names::TASK_ID_LABEL;
 use types::{Event, EventKind, EventQuery};
-
-/// A label that only the containers of tasks have.
-const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The events of `watch` as this caller may see them. Readers see neither the audit log, nor commands, nor
 /// containers without a service.
@@ -34,7 +32,7 @@ pub fn watch_as<E>(
 fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
     let is_visible = match event.kind {
         EventKind::Audit => false,
-        EventKind::Container => !event.attribute(TASK_LABEL).is_empty(),
+        EventKind::Container => !event.attribute(TASK_ID_LABEL).is_empty(),
         // They do not say whether the container has a service.
         EventKind::Network | EventKind::Volume => event.attribute("container").is_empty(),
         // The task of a container without a service has the name of the container twice.
@@ -77,7 +75,8 @@ mod tests {
     async fn visible(caller: Caller, filters: &[&str]) -> Vec<String> {
         let event =
             |kind, action, name| Event::local(Timestamp(1), kind, action, "5a").with("name", name);
-        let of_task = |action| event(EventKind::Container, action, "db.1.x").with(TASK_LABEL, "x");
+        let of_task =
+            |action| event(EventKind::Container, action, "db.1.x").with(TASK_ID_LABEL, "x");
         let all = [
             event(EventKind::Audit, "exec_start", "db.1.x"),
             of_task("exec_start: true hunter2"),

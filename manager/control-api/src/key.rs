@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use store::{Kind, State};
+use types::id::SHORT_ID_LEN;
 use types::{
     Config, ConfigId, Network, NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task,
     TaskId,
@@ -100,7 +101,6 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
 /// Finds the task of a service by the ID of its container, or by the part that lists show. A shorter key can be
 /// a name such as `db`.
 pub(crate) fn task_of_container<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Error> {
-    const SHORT_ID_LEN: usize = 12;
     if key.len() < SHORT_ID_LEN {
         return Err(not_found(Kind::Task, key));
     }

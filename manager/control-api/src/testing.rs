@@ -1,10 +1,11 @@
 //! Test fixture: an API with a local store and a configurable Raft status.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::StreamExt as _;
 use identity::RootCa;
+use parking_lot::Mutex;
 use store::testing::LocalProposer;
 use store::{Action, Object, Propose as _, Store};
 use transport::authorize::Caller;
@@ -29,15 +30,15 @@ pub(crate) struct FakeMembership {
 
 impl FakeMembership {
     pub(crate) fn disconnect(&self, raft_id: u64) {
-        self.unreachable.lock().unwrap().insert(raft_id);
+        self.unreachable.lock().insert(raft_id);
     }
 
     pub(crate) fn lead(&self, raft_id: u64) {
-        *self.leader.lock().unwrap() = Some(raft_id);
+        *self.leader.lock() = Some(raft_id);
     }
 
     pub(crate) fn leave(&self, raft_id: u64) {
-        self.members.lock().unwrap().retain(|id| *id != raft_id);
+        self.members.lock().retain(|id| *id != raft_id);
     }
 }
 
@@ -47,13 +48,13 @@ impl MembershipStatus for FakeMembership {
         NodeId::from_number(1)
     }
     fn leader(&self) -> Option<u64> {
-        self.leader.lock().unwrap().or(Some(1))
+        self.leader.lock().or(Some(1))
     }
     fn reachable(&self, raft_id: u64) -> bool {
-        !self.unreachable.lock().unwrap().contains(&raft_id)
+        !self.unreachable.lock().contains(&raft_id)
     }
     fn managers(&self) -> Vec<RaftMember> {
-        let members = self.members.lock().unwrap();
+        let members = self.members.lock();
         members
             .iter()
             .rev()
@@ -79,7 +80,7 @@ impl LeaderRequests for FakeLeader {
     }
 
     async fn check_networks(&self, _: bool) -> Result<Vec<NodeCheck>, Error> {
-        Ok(self.checks.lock().unwrap().clone())
+        Ok(self.checks.lock().clone())
     }
 
     async fn logs(&self, selector: LogSelector, options: LogOptions) -> Result<LogStream, Error> {
@@ -111,7 +112,7 @@ impl Fixture {
         let proposer = Arc::new(LocalProposer::new(store.clone()));
         let group = Arc::new(FakeMembership::default());
         let leader = Arc::new(FakeLeader::default());
-        group.members.lock().unwrap().extend(1..=managers);
+        group.members.lock().extend(1..=managers);
         let api = ControlApi::new(store.clone(), proposer.clone(), group.clone(), leader.clone())
             .as_caller(Caller::Local);
         let fixture = Self { api, group, leader, store, proposer };

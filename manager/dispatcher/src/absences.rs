@@ -2,9 +2,9 @@
 //! waits for the restart of their daemon, or for their session with a new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use store::Store;
 use tokio::time::Instant;
 use types::{NetworkId, NodeId};
@@ -28,17 +28,17 @@ impl Absences {
     }
 
     pub(crate) fn begin(&self, node: NodeId, now: Instant) {
-        self.lock().insert(node, now);
+        self.since.lock().insert(node, now);
     }
 
     pub(crate) fn end(&self, node: NodeId) {
-        self.lock().remove(&node);
+        self.since.lock().remove(&node);
     }
 
     /// Whether a running machine on one of these networks is expected to connect soon.
     pub(crate) fn concern(&self, networks: &BTreeSet<NetworkId>) -> bool {
         let state = self.store.state();
-        let mut since = self.lock();
+        let mut since = self.since.lock();
         let now = Instant::now();
         let concerns = since.iter().any(|(node, at)| {
             now < *at + ABSENCE_MAX
@@ -55,9 +55,5 @@ impl Absences {
         while self.concern(networks) {
             tokio::time::sleep(POLL_PERIOD).await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,11 @@
 //! Handle of the dispatcher, and its tasks on the leader.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use event_log::EventWriter;
 use failure::Backoff;
+use parking_lot::Mutex;
 use store::{Event, LoopMonitor, ProposeError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -106,11 +107,11 @@ impl Dispatcher {
 
     /// The current leadership, if this manager is the leader.
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
-        self.leadership.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.leadership.lock().clone()
     }
 
     fn set_leadership(&self, leadership: Option<Arc<Leadership>>) {
-        *self.leadership.lock().unwrap_or_else(PoisonError::into_inner) = leadership;
+        *self.leadership.lock() = leadership;
     }
 }
 

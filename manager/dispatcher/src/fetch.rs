@@ -1,10 +1,11 @@
 //! Calls secret drivers for the tasks of a node, concurrently to its session.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use failure::Backoff;
+use parking_lot::Mutex;
 use seal::SealKey;
 use tokio::task::{AbortHandle, JoinSet};
 use types::TaskId;
@@ -51,7 +52,7 @@ impl Fetches {
 
     /// Returns the result since the last call.
     pub(crate) fn take(&mut self, key: &ContentKey) -> Option<FetchResult> {
-        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.results.lock();
         results.remove(key)
     }
 
@@ -80,7 +81,6 @@ impl Fetches {
                     tracing::warn!(task = %fetch.task, error = problem, "failed to fetch secret from driver");
                 }
                 results.lock()
-                    .unwrap_or_else(PoisonError::into_inner)
                     .insert(fetch.key, sealed);
                 mailbox.mark(|dirty| {
                     dirty.tasks.insert(fetch.task);
@@ -103,7 +103,7 @@ impl Fetches {
             }
             is_wanted
         });
-        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = self.results.lock();
         results.retain(|key, _| wanted.contains(key));
     }
 }

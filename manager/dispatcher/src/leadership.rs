@@ -1,9 +1,10 @@
 //! State of the dispatcher during one term as leader: sessions and the writer.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use event_log::{EventLog, EventWriter};
+use parking_lot::{Mutex, MutexGuard};
 use store::{Action, Commit, Object, Propose, State, Store};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -87,32 +88,32 @@ impl Leadership {
     }
 
     pub(crate) fn liveness(&self) -> MutexGuard<'_, Liveness<Arc<Mailbox>>> {
-        self.liveness.lock().unwrap_or_else(PoisonError::into_inner)
+        self.liveness.lock()
     }
 
     pub(crate) fn failure_detector(&self) -> MutexGuard<'_, FailureDetector> {
-        self.failure_detector.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failure_detector.lock()
     }
 
     pub(crate) fn image_sources(&self) -> MutexGuard<'_, ImageSources> {
-        self.image_sources.lock().unwrap_or_else(PoisonError::into_inner)
+        self.image_sources.lock()
     }
 
     pub(crate) fn copy_plan(&self) -> Arc<CopyPlan> {
         let plan = self.copy_plan.lock();
-        Arc::clone(&plan.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&plan)
     }
 
     pub(crate) fn set_copy_plan(&self, plan: Arc<CopyPlan>) {
-        *self.copy_plan.lock().unwrap_or_else(PoisonError::into_inner) = plan;
+        *self.copy_plan.lock() = plan;
     }
 
     pub(crate) fn audiences(&self) -> MutexGuard<'_, Audiences> {
-        self.audiences.lock().unwrap_or_else(PoisonError::into_inner)
+        self.audiences.lock()
     }
 
     pub(crate) fn records(&self) -> MutexGuard<'_, SharedRecords> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock()
     }
 
     /// The cluster's settings for unreachable nodes.

@@ -1,8 +1,8 @@
 //! The load of tasks with autoscaling: which ones a node measures, and its reports. Also those of proxies.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::dispatcher as wire;
 use store::State;
 use types::autoscale::TaskLoad;
@@ -41,7 +41,7 @@ impl Loads {
         if !state.node(node).is_some_and(|node| state.has_proxy(node)) {
             return;
         }
-        let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sums = self.requests.lock();
         for mut report in message.reports.into_iter().flat_map(RequestReport::try_from) {
             if state.service(report.service).and_then(|service| service.counted_since())
                 != Some(report.counted_since)
@@ -60,12 +60,12 @@ impl Loads {
     }
 
     pub(crate) fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
-        let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sums = self.requests.lock();
         sums.drain().map(|((node, _), report)| (node, report)).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, TaskLoad>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 }
 

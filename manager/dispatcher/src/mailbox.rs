@@ -1,8 +1,8 @@
 //! Mailbox of a session: dirty marks that tell what to read again, never what to do.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use proto::dispatcher::ContainerPermission;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -66,7 +66,7 @@ impl Mailbox {
 
     /// Sets a mark and wakes the session.
     pub(crate) fn mark(&self, mark: impl FnOnce(&mut Dirty)) {
-        mark(&mut self.dirty.lock().unwrap_or_else(PoisonError::into_inner));
+        mark(&mut self.dirty.lock());
         self.wake.notify_one();
     }
 
@@ -89,7 +89,7 @@ impl Mailbox {
     ) -> Option<oneshot::Receiver<network_check::CheckResult>> {
         let (reply, response) = oneshot::channel();
         {
-            let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut checks = self.checks.lock();
             if checks.len() >= network_check::WAITING_MAX {
                 return None;
             }
@@ -101,17 +101,17 @@ impl Mailbox {
 
     /// Returns the callers that wait for a check.
     pub(crate) fn take_checks(&self) -> Vec<network_check::Waiting> {
-        std::mem::take(&mut *self.checks.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.checks.lock())
     }
 
     /// Only `Audiences` sets the networks of the node.
     pub(crate) fn set_on(&self, on: BTreeSet<NetworkId>) {
-        *self.on.lock().unwrap_or_else(PoisonError::into_inner) = on;
+        *self.on.lock() = on;
     }
 
     /// Networks of the node.
     pub(crate) fn on(&self) -> BTreeSet<NetworkId> {
-        let on = self.on.lock().unwrap_or_else(PoisonError::into_inner);
+        let on = self.on.lock();
         on.clone()
     }
 
@@ -119,7 +119,7 @@ impl Mailbox {
     pub(crate) async fn next(&self) -> Dirty {
         loop {
             let dirty = {
-                let mut dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut dirty = self.dirty.lock();
                 std::mem::take(&mut *dirty)
             };
             if dirty != Dirty::default() {
@@ -131,7 +131,7 @@ impl Mailbox {
 
     /// Ends the session. The agent receives the status `why`.
     pub(crate) fn end(&self, why: tonic::Status) {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ended = self.ended.lock();
         ended.get_or_insert(why);
         self.token.cancel();
     }
@@ -139,7 +139,7 @@ impl Mailbox {
     /// Waits for the end of the session. Cancel safe.
     pub(crate) async fn ended(&self) -> tonic::Status {
         self.token.cancelled().await;
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+        let ended = self.ended.lock();
         ended.clone().unwrap_or_else(|| tonic::Status::unavailable("the manager lost leadership"))
     }
 }

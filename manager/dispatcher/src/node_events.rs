@@ -6,6 +6,7 @@ use event_log::Written;
 use proto::dispatcher as wire;
 use tokio::time::Instant;
 use tonic::Status;
+use types::docker_names::TASK_ID_LABEL;
 use types::{Event, EventKind, NodeId};
 
 use crate::leadership::Leadership;
@@ -16,7 +17,7 @@ const EVENT_BYTES_MAX: usize = 8 << 10;
 /// Time between two events of a node on average, so that a single one cannot fill the Raft log.
 const INTERVAL: Duration = Duration::from_micros(500);
 /// Attributes that remain without labels. Readers only see the containers that have a task.
-const NAMES: [&str; 5] = ["name", "image", "user", "exitCode", "com.docker.swarm.task.id"];
+const NAMES: [&str; 5] = ["name", "image", "user", "exitCode", TASK_ID_LABEL];
 
 /// Events that are being stored.
 pub(crate) struct PendingEvents {

@@ -6,11 +6,12 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use events::{Batch, Recorded};
 use files::{FileError, failed_to};
+use parking_lot::Mutex;
 use prost::Message as _;
 use proto::convert::{decode_event, encode_event};
 use proto::events::WatchResponse;
@@ -100,18 +101,14 @@ impl Files {
         Ok(Self { dir, state: Mutex::new(state) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Index of the last event that was appended.
     pub(crate) fn written(&self) -> EventIndex {
-        self.lock().written
+        self.state.lock().written
     }
 
     /// Appends events. They remain in memory until [`Self::flush`] succeeds.
     pub(crate) fn append(&self, batch: Batch) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let after = state.written;
         let notes = batch
             .events
@@ -128,7 +125,7 @@ impl Files {
 
     /// Writes the appended events. Blocks. After an error, the next call continues with the same ones.
     pub(crate) fn flush(&self) -> Result<(), FileError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         while !state.unwritten.events().is_empty() {
             let written = state.write_next();
             written.map_err(failed_to("write events in", &self.dir))?;
@@ -139,13 +136,13 @@ impl Files {
 
     /// Whether events after this index were deleted.
     pub(crate) fn has_deleted_after(&self, after: EventIndex) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.series[0].has_deleted_after(after)
     }
 
     /// Reads the next events after an index that match a query. Blocks.
     pub(crate) fn read(&self, after: EventIndex, query: &EventQuery) -> Chunk {
-        let state = self.lock();
+        let state = self.state.lock();
         let mut reached = state.written.max(after);
         let mut files = vec![];
         for (number, series) in state.series.iter().enumerate() {
@@ -187,7 +184,7 @@ impl Files {
 
     /// Encrypts all files with a new key. Blocks.
     pub(crate) fn rotate_key(&self, key: &Zeroizing<[u8; 32]>) -> Result<(), FileError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let new = store_keys(std::slice::from_ref(key));
         state.series.iter_mut().for_each(Series::close);
         for path in state.series.iter().flat_map(Series::paths) {

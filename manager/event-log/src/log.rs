@@ -1,14 +1,15 @@
 //! The events of the cluster on this manager.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use background::blocking;
 use events::{Deleted, EventStream, Follower, Journal};
 use files::FileError;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use seal::Zeroizing;
 use store::{Change, EventRecord, State};
 use tokio_util::sync::CancellationToken;
@@ -83,7 +84,7 @@ impl EventLog {
         }
         for event in entry.record.events {
             if let Some(node) = event.node {
-                self.nodes().insert(node, event.index);
+                self.nodes.lock().insert(node, event.index);
             }
             events.push(event);
         }
@@ -108,13 +109,9 @@ impl EventLog {
     /// Removes the events that were already recorded: a node repeats those for which the previous leader has
     /// sent no confirmation.
     pub fn retain_new(&self, node: NodeId, events: &mut Vec<Event>) {
-        let last = self.nodes().get(&node).copied().unwrap_or_default();
+        let last = self.nodes.lock().get(&node).copied().unwrap_or_default();
         // After a restart, the clock of the node may have been set back.
         events.retain(|event| event.index.entry != last.entry || event.index > last);
-    }
-
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, EventIndex>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ends all readers.

@@ -1,8 +1,9 @@
 //! State of publishers and subscriptions behind one lock. No I/O.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::logs::broker_message::Message;
 use proto::logs::{self as wire};
 use store::State;
@@ -53,7 +54,7 @@ pub(crate) struct Inner {
 
 impl Hub {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct Inner {
     snapshots: SnapshotFile,
     keyring: ActiveSealer,
     /// All keys that may have encrypted data on disk.
-    keys: std::sync::Mutex<Vec<DataKey>>,
+    keys: parking_lot::Mutex<Vec<DataKey>>,
 }
 
 impl Raft {
@@ -125,7 +125,7 @@ impl Raft {
                 wal,
                 snapshots,
                 keyring,
-                keys: std::sync::Mutex::new(keys),
+                keys: parking_lot::Mutex::new(keys),
             }),
         };
         let observer = observer::run(Arc::clone(&this.inner), status_tx);
@@ -308,8 +308,8 @@ fn open(options: &Options, keyring: &ActiveSealer) -> Result<Opened, Error> {
 }
 
 impl Inner {
-    fn keys(&self) -> std::sync::MutexGuard<'_, Vec<DataKey>> {
-        self.keys.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn keys(&self) -> parking_lot::MutexGuard<'_, Vec<DataKey>> {
+        self.keys.lock()
     }
 
     /// Requests a snapshot when the log has grown by many bytes.

@@ -8,10 +8,11 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use files::failed_to;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use proto::raft as pb;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -122,7 +123,7 @@ impl SnapshotFile {
         let path = self.dir.join(FILE);
         let mut sealed = Vec::new();
         {
-            let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut file = file.lock();
             let mut read = || {
                 file.rewind()?;
                 file.read_to_end(&mut sealed)
@@ -313,7 +314,7 @@ impl SnapshotFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 }
 

@@ -3,11 +3,12 @@
 pub(crate) mod server;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use proto::raft as pb;
 use proto::raft::raft_client::RaftClient;
 use tokio::time::Instant;
@@ -118,7 +119,7 @@ impl Peers {
         let key = (addr.to_owned(), lane);
         let generation = self.dialer.generation();
         let connection = {
-            let mut connections = self.lock();
+            let mut connections = self.channels.lock();
             let known = connections.get(&key).filter(|connection| {
                 connection.generation == generation && !connection.is_abandoned()
             });
@@ -132,7 +133,7 @@ impl Peers {
             }
         };
         let channel = connection.channel.clone().await.map_err(|reason| {
-            let mut connections = self.lock();
+            let mut connections = self.channels.lock();
             let is_same = |known: &Connection| known.channel.ptr_eq(&connection.channel);
             if connections.get(&key).is_some_and(is_same) {
                 connections.remove(&key);
@@ -170,7 +171,7 @@ impl Peers {
     /// Drops a connection after failed calls, so that the next call connects again. A running
     /// attempt continues.
     pub(crate) fn forget(&self, addr: &str, lane: Lane) {
-        let mut connections = self.lock();
+        let mut connections = self.channels.lock();
         let key = (addr.to_owned(), lane);
         if connections.get(&key).is_some_and(|connection| connection.channel.peek().is_some()) {
             connections.remove(&key);
@@ -221,10 +222,6 @@ impl Peers {
         } else {
             CallError::Broken { addr, reason }
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<(String, Lane), Connection>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,10 +4,11 @@
 
 use std::io::{BufRead as _, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use swarm_raft::{BoxError, DataKey, Dialer, Error, MemberState, Options, Raft, StateMachine};
 use tonic::transport::Channel;
 
@@ -17,7 +18,7 @@ struct Numbers(Mutex<Vec<u64>>, AtomicU64);
 
 impl Numbers {
     fn all(&self) -> Vec<u64> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().clone()
     }
 }
 
@@ -33,7 +34,7 @@ impl StateMachine for Numbers {
         if number(data) == UNKNOWN {
             return Err(format!("entry {index} is from a newer version").into());
         }
-        self.0.lock().unwrap().push(number(data));
+        self.0.lock().push(number(data));
         Ok(Vec::new())
     }
 
@@ -47,7 +48,7 @@ impl StateMachine for Numbers {
     }
 
     fn restore(&self, _: u64, data: &[u8]) -> Result<(), BoxError> {
-        *self.0.lock().unwrap() = data.chunks(8).map(number).collect();
+        *self.0.lock() = data.chunks(8).map(number).collect();
         Ok(())
     }
 }
@@ -254,7 +255,7 @@ fn member_starts_after_crash_during_key_rotation() {
             let from = old.dir.clone();
             let to = dir.clone();
             move |step| {
-                let mut crashes = crashes.lock().unwrap();
+                let mut crashes = crashes.lock();
                 copy(&from, &to.join(format!("crash{}/raft", crashes.len())));
                 crashes.push(step);
             }
@@ -263,7 +264,7 @@ fn member_starts_after_crash_during_key_rotation() {
         raft.rotate_key_with_progress(new_key.clone(), Arc::new(progress)).await.unwrap();
         raft.shutdown().await;
 
-        let crashes = crashes.lock().unwrap().clone();
+        let crashes = crashes.lock().clone();
         assert!(crashes.len() >= 10, "{crashes:?}");
         for (number, step) in crashes.iter().enumerate() {
             let mut between = options(&dir.join(format!("crash{number}")));

@@ -1,10 +1,11 @@
 //! The CA service of a manager.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use identity::effective_validity;
+use parking_lot::{Mutex, MutexGuard};
 use proto::ca::ca_server::Ca;
 use proto::ca::{
     GetRootCertificateRequest, GetRootCertificateResponse, IssueNodeCertificateRequest,
@@ -102,10 +103,6 @@ impl Signer {
         Self { store, proposer, tls, validity_min, system, bad_tokens: Arc::default() }
     }
 
-    fn bad_tokens(&self) -> MutexGuard<'_, BadTokens> {
-        self.bad_tokens.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The state for a decision about another node. A manager that was partitioned does not know
     /// nodes that joined meanwhile, demotions, and revoked tokens.
     async fn state(&self, basis: Basis) -> Result<Arc<State>, Status> {
@@ -121,7 +118,7 @@ impl Signer {
         from: IpAddr,
     ) -> Result<Issued, Status> {
         let now = self.system.now();
-        if self.bad_tokens().must_wait(from, now) {
+        if self.bad_tokens.lock().must_wait(from, now) {
             return Err(Status::resource_exhausted(
                 "too many invalid join tokens from this address: try again in a minute",
             ));
@@ -133,7 +130,7 @@ impl Signer {
             let cluster = state.cluster().ok_or(IssueError::NoCluster).map_err(status)?;
             let entry =
                 token_grant::token_grant(cluster, &request.token, now).map_err(|refusal| {
-                    if self.bad_tokens().note(from, now) {
+                    if self.bad_tokens.lock().note(from, now) {
                         tracing::warn!(%from, %refusal, "rejected invalid join token");
                     }
                     status(refusal)
@@ -265,7 +262,7 @@ impl Ca for Signer {
         let from = address(authorize::origin(&request)?);
         let ReissueNodeCertificateRequest { node_id, csr_pem } = request.into_inner();
         let now = self.system.now();
-        if self.bad_tokens().must_wait(from, now) {
+        if self.bad_tokens.lock().must_wait(from, now) {
             return Err(Status::resource_exhausted(
                 "too many invalid requests from this address: try again in a minute",
             ));
@@ -276,7 +273,7 @@ impl Ca for Signer {
         let reissued = self.reissue(node_id, &csr_pem, Basis::Committed).await;
         let issued = reissued.inspect_err(|status| {
             tracing::warn!(node = %node_id, %from, reason = status.message(), "certificate reissue denied");
-            self.bad_tokens().note(from, now);
+            self.bad_tokens.lock().note(from, now);
         })?;
         Ok(Response::new(self.response(issued)))
     }

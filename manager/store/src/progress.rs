@@ -1,7 +1,8 @@
 //! Progress of a leader loop: recorded by the loop, read by status requests.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use types::{Activity, Timestamp, Version};
 
 /// Progress of a leader loop.
@@ -30,7 +31,7 @@ pub struct LoopMonitor {
 
 impl LoopMonitor {
     pub fn progress(&self) -> Progress {
-        self.lock().clone()
+        self.progress.lock().clone()
     }
 
     /// Shows whether the loop hangs.
@@ -40,7 +41,7 @@ impl LoopMonitor {
 
     /// Records a run that processed all changes up to `version`.
     pub fn record_run(&self, now: Timestamp, version: Version, queue_length: usize) {
-        let mut progress = self.lock();
+        let mut progress = self.progress.lock();
         progress.last_run = Some(now);
         progress.version = version;
         progress.queue_length = queue_length;
@@ -48,11 +49,11 @@ impl LoopMonitor {
 
     /// Records that the queue has changed during a run.
     pub fn record_queue(&self, length: usize) {
-        self.lock().queue_length = length;
+        self.progress.lock().queue_length = length;
     }
 
     pub fn record_error(&self, now: Timestamp, error: impl ToString) {
-        let mut progress = self.lock();
+        let mut progress = self.progress.lock();
         progress.last_error = Some((now, error.to_string()));
         progress.errors += 1;
     }
@@ -60,10 +61,6 @@ impl LoopMonitor {
     /// Records that the loop panicked or ended unexpectedly.
     pub fn record_failure(&self, now: Timestamp, problem: &str) {
         self.record_error(now, problem);
-        self.lock().failures += 1;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock().failures += 1;
     }
 }

@@ -6,13 +6,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use types::address_conflict::is_class_e;
 use types::cluster::SubnetPool;
+use types::docker_names::VXLAN_IDS_OPTION;
 use types::network::{NetworkDriver, Subnet, VNI_MAX, VNI_MIN};
 use types::{ClusterId, Network, NetworkId};
 
 use crate::{AddressRange, State};
-
-/// Overlay driver option with a comma-separated list of VNIs, as in Docker.
-pub const VNIS_KEY: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Default address pools, in their order of use. Nodes allocate the subnets of their own networks
 /// from others.
@@ -133,7 +131,7 @@ impl SubnetAllocator {
     /// used one, and finally the lowest free ones.
     fn vnis(&mut self, network: &Network, count: usize) -> Result<Vec<u32>, Error> {
         let listed =
-            network.spec.options.get(VNIS_KEY).into_iter().flat_map(|list| list.split(','));
+            network.spec.options.get(VXLAN_IDS_OPTION).into_iter().flat_map(|list| list.split(','));
         let mut chosen: Vec<u32> = listed.filter_map(|id| id.trim().parse().ok()).collect();
         for vni in &chosen {
             if let Some(owner) = self.vnis.get(vni) {

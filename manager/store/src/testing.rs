@@ -1,7 +1,6 @@
 //! A proposer for tests that applies transactions without Raft.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use types::{Timestamp, Version};
 
 use crate::{Action, Propose, ProposeError, Store, Transaction};
@@ -25,7 +24,7 @@ impl LocalProposer {
 #[boxed::future]
 impl Propose for LocalProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
-        let mut version = self.version.lock().expect("no test panics while proposing");
+        let mut version = self.version.lock();
         *version += 1;
         let index = Version { index: *version };
         self.store.apply(index, &Transaction { now: Timestamp::now(), actions })?;

@@ -1,8 +1,8 @@
 //! The key file follows the cluster, and a manager starts after a crash at any step.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tonic::transport::Channel;
 use transport::identity::{Identity, PrivateKey, RootCa, Subject};
 use types::{ClusterId, NodeId, NodeRole};
@@ -49,17 +49,17 @@ struct Bytes(Mutex<Vec<u8>>);
 
 impl manager::raft::StateMachine for Bytes {
     fn apply(&self, _: u64, data: &[u8]) -> Result<Vec<u8>, manager::raft::BoxError> {
-        self.0.lock().unwrap().extend_from_slice(data);
+        self.0.lock().extend_from_slice(data);
         Ok(vec![])
     }
 
     fn snapshot(&self) -> Box<dyn FnOnce() -> Vec<u8> + Send> {
-        let bytes = self.0.lock().unwrap().clone();
+        let bytes = self.0.lock().clone();
         Box::new(move || bytes)
     }
 
     fn restore(&self, _: u64, data: &[u8]) -> Result<(), manager::raft::BoxError> {
-        *self.0.lock().unwrap() = data.to_vec();
+        *self.0.lock() = data.to_vec();
         Ok(())
     }
 }
@@ -151,7 +151,7 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
         let crashes = crashes.clone();
         let dir = dir.clone();
         Arc::new(move |step| {
-            let mut crashes = crashes.lock().unwrap();
+            let mut crashes = crashes.lock();
             let to = dir.with_file_name(format!("crash{}", crashes.len()));
             copy(&dir, &to);
             crashes.push((step, to));
@@ -182,14 +182,14 @@ async fn manager_starts_and_resumes_rotation_after_crash() {
     raft.shutdown().await;
     drop(rotator);
 
-    let crashes = crashes.lock().unwrap().clone();
+    let crashes = crashes.lock().clone();
     assert!(crashes.len() > 30, "{} steps", crashes.len());
     for (step, dir) in crashes {
         let files = NodeFiles::open(dir.join("certificates")).unwrap();
         unlock(&files, &keys);
         assert!(files.load().unwrap().is_some(), "after {step:?}");
         let (raft, bytes) = start(&dir, &files).await;
-        let found = String::from_utf8(bytes.0.lock().unwrap().clone()).unwrap();
+        let found = String::from_utf8(bytes.0.lock().clone()).unwrap();
         assert_eq!(found, "before the snapshot, after", "after {step:?}");
         let rotator = KeyRotator {
             files: files.clone(),

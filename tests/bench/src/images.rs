@@ -5,7 +5,6 @@ use std::fs::File;
 use std::io::{self, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +12,7 @@ use flate2::read::GzDecoder;
 use harness::registry::{LabRegistry, Settings};
 use harness::{Lab, LabOptions, Node, Programs, image::write_layers, wait_for};
 use image::{ImageStore, ImportChanges};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::results::Results;
@@ -194,7 +194,7 @@ fn write_by_hand(layers: &[PathBuf], dir: &Path) -> Result<()> {
             .map(|_| {
                 scope.spawn(|| {
                     loop {
-                        let next = queue.lock().expect("no thread panics").next();
+                        let next = queue.lock().next();
                         let Some((number, layer)) = next else {
                             return Ok(());
                         };

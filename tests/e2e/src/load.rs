@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use harness::Lab;
+use parking_lot::Mutex;
 
 use crate::calls::{Caller, Conversation, whoami};
 
@@ -79,7 +80,7 @@ impl Load {
 
     /// The versions that have answered on new connections so far.
     pub fn versions(&self) -> BTreeSet<String> {
-        self.shared.versions.lock().expect("a client does not panic").clone()
+        self.shared.versions.lock().clone()
     }
 
     /// Stops the clients.
@@ -91,7 +92,7 @@ impl Load {
         for client in self.clients {
             client.join().expect("a client does not panic")?;
         }
-        let lost = self.shared.lost.lock().expect("a client does not panic");
+        let lost = self.shared.lost.lock();
         Ok(Outcome {
             responses: self.shared.responses.load(Ordering::Relaxed),
             lasted: self.started.elapsed(),
@@ -128,7 +129,7 @@ fn short(shared: &Shared, at: &[SocketAddr], number: usize, started: Instant) ->
         }
         let at = at[turn % at.len()];
         let noted = whoami(at).map(|caller| {
-            shared.versions.lock().expect("a client does not panic").insert(caller.version);
+            shared.versions.lock().insert(caller.version);
         });
         shared.note(noted, at, started);
         std::thread::sleep(SHORT_PAUSE);

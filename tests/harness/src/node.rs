@@ -8,10 +8,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use test_machine::network::{Network, Subnet};
 use test_machine::{Namespace, wait_for};
 
@@ -342,7 +342,7 @@ impl Node {
     /// Sends a command to PID 1 and returns the response.
     fn order(&self, order: &str) -> Result<String> {
         let init = self.init.as_ref().with_context(|| format!("{} is switched off", self.name))?;
-        let mut pipes = init.pipes.lock().expect("no code panics while it holds the lock");
+        let mut pipes = init.pipes.lock();
         writeln!(pipes.0, "{order}").context("sending a command to pid 1")?;
         pipes.0.flush()?;
         let mut answer = String::new();

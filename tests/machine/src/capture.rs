@@ -4,12 +4,13 @@ use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SocketFlags, SocketType};
 
@@ -144,7 +145,7 @@ impl Shared {
 
     #[expect(clippy::disallowed_methods, reason = "frames have timestamps for analysis")]
     fn receive(&self) -> MutexGuard<'_, Vec<Frame>> {
-        let mut frames = self.frames.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut frames = self.frames.lock();
         let mut buffer = vec![0; FRAME_BYTES_MAX];
         while let Ok((length, _)) =
             rustix::net::recv(&self.socket, &mut buffer[..], RecvFlags::empty())

@@ -1,10 +1,11 @@
 //! Simulated processor use and requests, which the nodes of a scenario report to the leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orchestrator::{Autoscaler, ErrorRates};
+use parking_lot::Mutex;
 use store::{Change, Plan, PlanContext, Planner, State};
 use types::autoscale::TaskLoad;
 use types::node::NodeState;
@@ -23,7 +24,7 @@ pub(super) struct Demands(Arc<Mutex<BTreeMap<ServiceId, u64>>>);
 
 impl Demands {
     pub(super) fn set(&self, service: ServiceId, nano_cpus: u64) {
-        self.0.lock().expect("no panic").insert(service, nano_cpus);
+        self.0.lock().insert(service, nano_cpus);
     }
 
     /// The loops of a new leader.
@@ -92,7 +93,7 @@ impl Planner for WithReports {
                 .is_some_and(|node| node.status.state == NodeState::Ready)
         };
         for service in state.services().filter(|service| service.scaling.is_some()) {
-            let total = demands.0.lock().expect("no panic").get(&service.id).copied().unwrap_or(0);
+            let total = demands.0.lock().get(&service.id).copied().unwrap_or(0);
             let share = u64::from(service.candidate_share().unwrap_or(0));
             for (side, percent) in [(Side::Stable, 100 - share), (Side::Candidate, share)] {
                 let tasks: Vec<_> = state

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use identity::NodeIdentity;
+use parking_lot::Mutex;
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf,
 };
@@ -109,8 +110,8 @@ impl Network {
         (port, incoming)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Listener>> {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Listener>> {
+        self.listeners.lock()
     }
 }
 
@@ -139,14 +140,14 @@ impl Port {
 
     /// Turns the machine of this node on or off. Its gossip does not depend on its daemon.
     pub(super) fn set_power(&self, is_on: bool) {
-        let mut machines = self.network.machines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut machines = self.network.machines.lock();
         machines.extend(self.node_id().map(|node| (node, is_on)));
     }
 
     /// Whether the machine of another node answers gossip.
     pub(super) fn answers(&self, node: NodeId) -> Option<bool> {
         let machines = self.network.machines.lock();
-        let is_on = *machines.unwrap_or_else(PoisonError::into_inner).get(&node)?;
+        let is_on = *machines.get(&node)?;
         let sides = self.network.sides.borrow();
         let own = self.node_id()?;
         Some(is_on && sides.get(&own) == sides.get(&node))

@@ -1,7 +1,9 @@
 //! Latency and loss of simulated links, as programs see them through TCP.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Linux waits this much longer than a round trip before it repeats a packet.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
@@ -33,14 +35,14 @@ impl Default for Quality {
 
 impl Quality {
     pub(super) fn set(&self, round_trip: Duration, loss: u64) {
-        let mut settings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut settings = self.0.lock();
         settings.round_trip = round_trip;
         settings.loss = loss;
     }
 
     /// Time until a packet arrives. Each loss doubles the time until the next attempt.
     pub(super) fn delay(&self) -> Duration {
-        let mut settings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut settings = self.0.lock();
         let mut delay = settings.round_trip / 2;
         let mut pause = settings.round_trip + RETRANSMISSION_MIN;
         loop {

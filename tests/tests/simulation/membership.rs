@@ -4,9 +4,9 @@
 //! random_membership` runs it alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_tests::simulation::{Loss, Simulation};
 use test_machine::{number_from_env, short_or_long};
 use types::service::ServiceMode;
@@ -271,7 +271,7 @@ fn random_membership_changes_end_with_the_declared_managers() {
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                while let Some(seed) = { seeds.lock().expect("no thread panics with it").next() } {
+                while let Some(seed) = { seeds.lock().next() } {
                     run_alone(seed);
                 }
             });

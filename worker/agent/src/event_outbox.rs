@@ -1,11 +1,12 @@
 //! Events of this node on their way to the leader.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex as SyncMutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
 use events::{Batch, Follower, Journal};
+use parking_lot::{Mutex as SyncMutex, MutexGuard};
 use proto::dispatcher as wire;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -37,7 +38,7 @@ struct SharedBacklog(Arc<SyncMutex<Backlog>>);
 
 impl SharedBacklog {
     fn lock(&self) -> MutexGuard<'_, Backlog> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// A directory with small files. Clones share them.
 ///
@@ -52,7 +54,7 @@ impl Files {
             Storage::Directory(path) => std::fs::read_dir(path)?
                 .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
                 .collect(),
-            Storage::Memory(files) => Ok(lock(files).keys().cloned().collect()),
+            Storage::Memory(files) => Ok(files.lock().keys().cloned().collect()),
         }
     }
 
@@ -63,7 +65,7 @@ impl Files {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                 read => read.map(Some),
             },
-            Storage::Memory(files) => Ok(lock(files).get(name).cloned()),
+            Storage::Memory(files) => Ok(files.lock().get(name).cloned()),
         }
     }
 
@@ -71,7 +73,7 @@ impl Files {
         match &self.0 {
             Storage::Directory(path) => files::replace_volatile(&path.join(name), bytes),
             Storage::Memory(files) => {
-                lock(files).insert(name.to_owned(), bytes.to_vec());
+                files.lock().insert(name.to_owned(), bytes.to_vec());
                 Ok(())
             }
         }
@@ -84,7 +86,7 @@ impl Files {
                 std::fs::File::options().append(true).open(path.join(name))?.write_all(bytes)
             }
             Storage::Memory(files) => {
-                lock(files).entry(name.to_owned()).or_default().extend(bytes);
+                files.lock().entry(name.to_owned()).or_default().extend(bytes);
                 Ok(())
             }
         }
@@ -95,14 +97,9 @@ impl Files {
         match &self.0 {
             Storage::Directory(path) => files::remove(&path.join(name)),
             Storage::Memory(files) => {
-                lock(files).remove(name);
+                files.lock().remove(name);
                 Ok(())
             }
         }
     }
-}
-
-fn lock(files: &Mutex<BTreeMap<String, Vec<u8>>>) -> MutexGuard<'_, BTreeMap<String, Vec<u8>>> {
-    // No code panics while it holds the lock, and each change is atomic.
-    files.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,8 @@
 //! Statuses on their way to the managers: the latest of each task, kept until it is stored.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use types::{TaskId, TaskStatus};
 
@@ -51,7 +51,7 @@ impl Outbox {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut Queue) -> T) -> T {
-        act(&mut self.queue.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.queue.lock())
     }
 }
 

@@ -3,9 +3,10 @@
 //! The certificate of a manager is not sufficient, because it remains valid after a demotion.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proto::dispatcher as wire;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -72,7 +73,7 @@ impl ContainerPermissions {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<String, Permission>) -> T) -> T {
-        act(&mut self.unused.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.unused.lock())
     }
 }
 

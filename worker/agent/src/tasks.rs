@@ -1,11 +1,12 @@
 //! The node's tasks with their desired states and runners.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::{TaskGroup, caught};
 use executor::{Contents, Controller, Executor, RETRY_DELAY};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::endpoint_table::EndpointTable;
 use types::logs::LogSelector;
@@ -56,8 +57,8 @@ pub(crate) struct LogSource {
 }
 
 impl Shared {
-    fn entries(&self) -> std::sync::MutexGuard<'_, BTreeMap<TaskId, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    fn entries(&self) -> parking_lot::MutexGuard<'_, BTreeMap<TaskId, Entry>> {
+        self.entries.lock()
     }
 
     /// Removes a task after its runner has ended.

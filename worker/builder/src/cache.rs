@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use image::{ImageStore, LayerPin};
 use oci::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 
@@ -79,7 +80,7 @@ impl StepCache {
     }
 
     pub(crate) fn get(&self, key: Digest) -> Option<StepResult> {
-        let mut steps = lock(&self.steps);
+        let mut steps = self.steps.lock();
         let step = steps.get_mut(&key)?;
         step.used = Timestamp::now();
         Some(step.result.clone())
@@ -87,7 +88,7 @@ impl StepCache {
 
     pub(crate) fn put(&self, key: Digest, result: StepResult) {
         let used = Timestamp::now();
-        let mut steps = lock(&self.steps);
+        let mut steps = self.steps.lock();
         steps.insert(key, CachedStep { result, used });
         let expired = steps.extract_if(.., |_, step| used.since(step.used) > UNUSED_MAX);
         let mut removed: Vec<CachedStep> = expired.map(|(_, step)| step).collect();
@@ -103,7 +104,7 @@ impl StepCache {
     /// Waits for a running step with the same key.
     pub(crate) async fn turn(&self, key: Digest) -> tokio::sync::OwnedMutexGuard<()> {
         let turn = {
-            let mut running = lock(&self.running);
+            let mut running = self.running.lock();
             running.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(running.entry(key).or_default())
         };
@@ -111,11 +112,11 @@ impl StepCache {
     }
 
     pub(crate) fn selection(&self, key: Digest) -> Option<Digest> {
-        lock(&self.selections).get(&key).copied()
+        self.selections.lock().get(&key).copied()
     }
 
     pub(crate) fn put_selection(&self, key: Digest, content: Digest) {
-        let mut selections = lock(&self.selections);
+        let mut selections = self.selections.lock();
         if selections.len() > STEPS_MAX {
             selections.clear();
         }
@@ -124,7 +125,7 @@ impl StepCache {
 
     /// Writes the results to disk. Blocks.
     pub(crate) fn save(&self) -> Result<(), Error> {
-        let steps = lock(&self.steps);
+        let steps = self.steps.lock();
         let records: BTreeMap<Digest, Record> = steps
             .iter()
             .map(|(key, step)| {
@@ -144,26 +145,21 @@ impl StepCache {
     }
 
     pub(crate) fn count(&self) -> usize {
-        lock(&self.steps).len()
+        self.steps.lock().len()
     }
 
     /// Forgets the oldest results until there is enough space. Layers that no image has are removed.
     /// `is_enough` receives the last use of the next one.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         let mut keys: Vec<_> =
-            lock(&self.steps).iter().map(|(key, step)| (step.used, *key)).collect();
+            self.steps.lock().iter().map(|(key, step)| (step.used, *key)).collect();
         keys.sort_unstable();
         for (_, key) in keys.into_iter().take_while(|(used, _)| !is_enough(*used)) {
-            let removed = lock(&self.steps).remove(&key);
+            let removed = self.steps.lock().remove(&key);
             drop(removed);
         }
         self.save()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change is a single call.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Events of containers, with the attributes of Docker.
 
 use image::{Digest, ImageConfig};
+use types::docker_names::TASK_LABEL_PREFIX;
 use types::{Event, EventKind, NetworkId, Task, TaskId, Timestamp};
 
 use crate::plan;
@@ -23,7 +24,7 @@ pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) ->
     let event = Event::local(Timestamp::now(), EventKind::Container, action, id);
     // These labels mark the events of tasks, which more users may read, so an image must not add them.
     let mut attributes = image.labels.clone();
-    attributes.retain(|name, _| !name.starts_with("com.docker.swarm."));
+    attributes.retain(|name, _| !name.starts_with(TASK_LABEL_PREFIX));
     attributes.extend(plan::labels(task));
     let event = Event { attributes, ..event };
     let event = event.with("image", &*task.spec.container.image);

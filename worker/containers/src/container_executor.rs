@@ -1,7 +1,7 @@
 //! Implements the executor for the agent: describes the node, creates controllers and cleans up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
@@ -11,6 +11,7 @@ use futures::{StreamExt as _, stream};
 use image::{ImageConfig, ImageId, ImageStore};
 use image_transfer::node_image;
 use network_services::Networks;
+use parking_lot::Mutex;
 use runtime::{Container, Runtime, RuntimeOptions};
 use tokio_util::task::TaskTracker;
 use types::container_spec::ContainerSpec;

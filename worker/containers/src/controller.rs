@@ -4,12 +4,13 @@
 mod creation;
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
 use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
+use parking_lot::{Mutex, MutexGuard};
 use runtime::control::Phase;
 use runtime::{Container, ExitStatus, Step};
 use tokio::sync::watch;
@@ -262,7 +263,7 @@ impl Controller for ContainerController {
     }
 
     fn status(&self) -> Option<ContainerStatus> {
-        let observed = lock(&self.inner.observed).clone();
+        let observed = self.inner.observed.lock().clone();
         let (pid, exit) = match (&observed.container, &observed.exit) {
             (None, None) => return None,
             (_, Some(exit)) => (0, Some(exit)),
@@ -390,12 +391,12 @@ impl Inner {
 
     /// Returns the task's container, if it exists.
     async fn find(&self) -> Result<Option<Container>, Error> {
-        if let Some(container) = lock(&self.observed).container.clone() {
+        if let Some(container) = self.observed.lock().container.clone() {
             return Ok(Some(container));
         }
         let found = self.shared.runtime.attach(&self.id.to_string()).await;
         let container = found.map_err(passing)?;
-        lock(&self.observed).container.clone_from(&container);
+        self.observed.lock().container.clone_from(&container);
         Ok(container)
     }
 
@@ -429,12 +430,12 @@ impl Inner {
 
     /// Notes the exit, and releases what others can use from now on. `remove` repeats this after errors.
     async fn note_exit(&self, exit: &ExitStatus) {
-        if lock(&self.observed).exit.is_some() {
+        if self.observed.lock().exit.is_some() {
             return;
         }
         // An earlier daemon has reported the end of a task that had already ended.
         if !self.task().status.state.is_terminal() {
-            if exit.oom_killed && !lock(&self.observed).is_oom_reported {
+            if exit.oom_killed && !self.observed.lock().is_oom_reported {
                 self.report("oom", |event| event);
             }
             if !self.task().is_local() {
@@ -452,7 +453,7 @@ impl Inner {
         if let Err(error) = self.disconnect().await {
             tracing::warn!(task = %self.id, %error, "failed to detach task from networks");
         }
-        lock(&self.observed).exit = Some(exit.clone());
+        self.observed.lock().exit = Some(exit.clone());
     }
 
     /// Reports processes that the kernel kills for lack of memory while the container of a service continues.
@@ -465,7 +466,7 @@ impl Inner {
         kills.take_new();
         loop {
             kills.next().await;
-            lock(&self.observed).is_oom_reported = true;
+            self.observed.lock().is_oom_reported = true;
             self.report("oom", |event| event);
         }
     }
@@ -507,9 +508,4 @@ fn judge(exit: &ExitStatus) -> Result<Exit, Error> {
 /// unnoticed.
 fn passing(error: runtime::Error) -> Error {
     Error::temporary(&error)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds one of these locks, and each change is a single assignment.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

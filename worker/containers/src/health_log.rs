@@ -1,9 +1,10 @@
 //! The latest results of health checks, for users of the node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use docker_wire::health::{Health, HealthResult, HealthStatus};
+use parking_lot::{Mutex, MutexGuard};
 use types::TaskId;
 
 /// Number of results, as in Docker.
@@ -44,13 +45,8 @@ impl HealthLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Health> {
-        lock(&self.health)
+        self.health.lock()
     }
-}
-
-fn lock(health: &Mutex<Health>) -> MutexGuard<'_, Health> {
-    // No code panics while it holds the lock.
-    health.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Health of all containers with a controller.
@@ -69,11 +65,11 @@ impl HealthLogs {
 
     pub(crate) fn get(&self, task: TaskId) -> Health {
         let log = self.lock().get(&task).and_then(Weak::upgrade);
-        log.map_or_else(Health::default, |log| lock(&log).clone())
+        log.map_or_else(Health::default, |log| log.lock().clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, Weak<Mutex<Health>>>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -3,10 +3,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use files::{FileError, failed_to};
 use image_transfer::ImagePuller;
+use parking_lot::Mutex;
 use types::trust::TrustedKey;
 
 /// Only exists while there are keys.
@@ -35,7 +35,7 @@ impl LocalKeys {
 
     /// Blocks for one small file, and only if the keys have changed.
     pub(crate) fn set(&self, puller: &ImagePuller, keys: Vec<TrustedKey>) {
-        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stored = self.stored.lock();
         let written = match &keys {
             keys if *keys == *stored => Ok(()),
             keys if keys.is_empty() => files::remove(&self.path),

@@ -15,6 +15,9 @@ use types::container_spec::{
     AppArmorMode, Capability, MountKind, Privileges, SeccompMode, SeccompOptions, Signal, Sysctl,
     Ulimit, Variable, WorkingDirectory,
 };
+use types::docker_names::{
+    NODE_ID_LABEL, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL,
+};
 use types::local::cpu_quota_us;
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::resources::ResourceRequirements;
@@ -388,11 +391,11 @@ pub fn labels(task: &Task) -> Labels {
     let node_id = task.node_id.map_or_else(String::new, |id| id.to_string());
     let own = [
         ("com.docker.swarm.task", String::new()),
-        ("com.docker.swarm.task.id", task.id.to_string()),
-        ("com.docker.swarm.task.name", task.container_name()),
-        ("com.docker.swarm.node.id", node_id),
-        ("com.docker.swarm.service.id", task.service_id.to_string()),
-        ("com.docker.swarm.service.name", task.service_name.clone()),
+        (TASK_ID_LABEL, task.id.to_string()),
+        (TASK_NAME_LABEL, task.container_name()),
+        (NODE_ID_LABEL, node_id),
+        (SERVICE_ID_LABEL, task.service_id.to_string()),
+        (SERVICE_NAME_LABEL, task.service_name.clone()),
     ];
     let mut labels = task.spec.container.labels.clone();
     labels.extend(own.map(|(name, value)| (name.to_owned(), value)));

@@ -1,8 +1,8 @@
 //! The problem of a starting or running container, which users see next to the state of its task.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ impl Problem {
     /// Sets the problem, unless another one was set a short time ago. The caller repeats it.
     pub(crate) fn set(&self, text: String) {
         // No code panics while it holds the lock.
-        let mut changed_at = { self.changed_at.lock() }.unwrap_or_else(PoisonError::into_inner);
+        let mut changed_at = { self.changed_at.lock() };
         if *self.text.borrow() != text && changed_at.is_none_or(|at| at.elapsed() >= CHANGE_PAUSE) {
             *changed_at = Some(Instant::now());
             self.text.send_replace(text);

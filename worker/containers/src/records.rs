@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use files::failed_to;
 use image::ImageId;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use types::container_spec::DnsConfig;
+use types::docker_names::{NODE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL};
 use types::resources::GenericResources;
 use types::{Labels, TaskId, Timestamp};
 
@@ -60,7 +61,7 @@ pub(crate) struct LogRecord {
 impl Record {
     /// Name of the task without its ID, such as `web.1`.
     pub(crate) fn task_name(&self, task: TaskId) -> String {
-        let name = self.labels.get("com.docker.swarm.task.name");
+        let name = self.labels.get(TASK_NAME_LABEL);
         let name = name.and_then(|name| name.strip_suffix(&format!(".{task}")));
         name.map_or_else(|| task.to_string(), str::to_owned)
     }
@@ -99,9 +100,9 @@ impl ServiceSlot {
     /// Reads the slot from the labels of a container.
     fn of(labels: &Labels) -> Self {
         let label = |name| labels.get(name).map_or("", String::as_str);
-        let service = label("com.docker.swarm.service.name");
-        let task = label("com.docker.swarm.task.name");
-        let node = label("com.docker.swarm.node.id");
+        let service = label(SERVICE_NAME_LABEL);
+        let task = label(TASK_NAME_LABEL);
+        let node = label(NODE_ID_LABEL);
         // The name is SERVICE.SLOT.ID, or SERVICE.NODE.ID in a global service.
         let slot = task
             .strip_prefix(service)
@@ -250,12 +251,12 @@ impl Records {
 
     fn claims(&self) -> MutexGuard<'_, BTreeMap<TaskId, Claim>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claims.lock()
     }
 
     fn reserved(&self) -> MutexGuard<'_, BTreeMap<TaskId, ReservedNames>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reserved.lock()
     }
 
     fn path(&self, task: TaskId) -> PathBuf {

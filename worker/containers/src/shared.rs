@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use events::Journal;
 use executor::Contents;
 use image::{ImageId, ImageStore};
 use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
+use parking_lot::{Mutex, MutexGuard};
 use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
@@ -70,22 +71,22 @@ impl Shared {
 
     pub(crate) fn lock_contents(&self) -> MutexGuard<'_, Contents> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.lock()
     }
 
     pub(crate) fn lock_described_images(&self) -> MutexGuard<'_, watch::Receiver<()>> {
         let images = self.described_images.lock();
-        images.unwrap_or_else(PoisonError::into_inner)
+        images
     }
 
     pub(crate) fn lock_described_volumes(&self) -> MutexGuard<'_, watch::Receiver<()>> {
         let volumes = self.described_volumes.lock();
-        volumes.unwrap_or_else(PoisonError::into_inner)
+        volumes
     }
 
     pub(crate) fn locals(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.locals.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locals.lock()
     }
 
     /// See [`crate::ContainerExecutor::event`].

@@ -1,10 +1,11 @@
 //! Tasks with named volumes: a task starts only when its predecessor has stopped.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Error;
+use parking_lot::Mutex;
 use runtime::Runtime;
 use tokio::sync::watch;
 use types::container_spec::MountKind;
@@ -23,7 +24,7 @@ impl VolumeTasks {
         let id = task.borrow().id;
         if has_named_volumes(&task.borrow()) {
             // No code panics while it holds the lock, and each change is atomic.
-            let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tasks = self.0.lock();
             tasks.retain(|_, task| task.has_changed().is_ok());
             tasks.insert(id, task.subscribe());
         }
@@ -41,7 +42,7 @@ impl VolumeTasks {
             return Ok(());
         }
         let others: Vec<watch::Receiver<Arc<Task>>> = {
-            let tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let tasks = self.0.lock();
             let known = tasks.values().filter(|task| task.has_changed().is_ok());
             known.cloned().collect()
         };

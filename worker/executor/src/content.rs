@@ -1,8 +1,9 @@
 //! Contents of secrets and configs on this node: in memory only, with secrets encrypted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use seal::{OpenKey, Plain, SealKey};
 use types::access::RegistryLogin;
 use types::secret::{ContentKey, ContentUse};
@@ -154,7 +155,7 @@ impl Contents {
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<ContentKey, Content>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use oci::manifest::{Descriptor, Document, Manifest};
 use oci::{Digest, ImageId};
+use parking_lot::Mutex;
 use types::image::Reference;
 
 use crate::documents::{Documents, manifest};
@@ -158,7 +159,7 @@ impl ImageStore {
 impl Pull {
     /// The layers to receive. The others are on this node already.
     pub fn missing(&self) -> Vec<MissingLayer> {
-        let mut pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pins = self.pins.lock();
         let mut missing: Vec<MissingLayer> = Vec::new();
         for (&diff_id, descriptor) in self.image.diff_ids().iter().zip(&self.manifest.layers) {
             let is_here = pins.contains(diff_id)
@@ -196,7 +197,7 @@ impl Pull {
         let kept = received.and_then(|layer| partial::keep(&self.store.dir.partial(), &layer));
         receiving.end(diff_id, kept.is_ok());
         match &kept {
-            Ok(()) => self.lock_received().push(diff_id),
+            Ok(()) => self.received.lock().push(diff_id),
             Err(_) => {
                 if let Some(dir) = archive.parent().filter(|dir| dir.exists()) {
                     partial::remove(dir);
@@ -210,7 +211,7 @@ impl Pull {
     pub fn finish(&self) -> Result<ImageId, Error> {
         let id = self.image.id;
         let mut staged = BTreeMap::new();
-        let mut pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pins = self.pins.lock();
         for &layer in self.image.diff_ids() {
             if !pins.contains(layer) && !pins.pin(layer) {
                 let found = partial::find(&self.store.dir.partial(), layer);
@@ -224,13 +225,9 @@ impl Pull {
 
     /// Removes the layers that this pull received, because the image cannot be used.
     pub fn discard(&self) {
-        for layer in std::mem::take(&mut *self.lock_received()) {
+        for layer in std::mem::take(&mut *self.received.lock()) {
             partial::remove(&self.store.dir.partial().join(layer.hex()));
         }
-    }
-
-    fn lock_received(&self) -> MutexGuard<'_, Vec<Digest>> {
-        self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,10 +5,11 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oci::{Digest, Hasher};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::Error;
 use crate::documents::Documents;
@@ -46,13 +47,13 @@ impl Receiving {
     pub(crate) fn start_image(&self, documents: &Arc<Documents>) {
         let digests = documents.digests();
         let images = digests.map(|digest| (digest, documents.clone()));
-        lock(&self.state).images.extend(images);
+        self.state.lock().images.extend(images);
         self.changed.notify_all();
     }
 
     /// Ends an image. Call it after a complete image is stored.
     pub(crate) fn end_image(&self, documents: &Documents) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         for digest in documents.digests() {
             state.images.remove(&digest);
         }
@@ -76,7 +77,7 @@ impl Receiving {
 
     /// Whether an image is being received.
     pub(crate) fn has_image(&self, image: Digest) -> bool {
-        lock(&self.state).images.contains_key(&image)
+        self.state.lock().images.contains_key(&image)
     }
 
     /// Announces a layer whose archive is written to `path`.
@@ -86,16 +87,16 @@ impl Receiving {
             progress: Mutex::default(),
             changed: Condvar::new(),
         });
-        lock(&self.state).layers.insert(layer, arriving.clone());
+        self.state.lock().layers.insert(layer, arriving.clone());
         self.changed.notify_all();
         arriving
     }
 
     /// Ends a layer. Call it after a complete layer has its final place.
     pub(crate) fn end(&self, layer: Digest, is_complete: bool) {
-        let ended = lock(&self.state).layers.remove(&layer);
+        let ended = self.state.lock().layers.remove(&layer);
         if let Some(arriving) = ended {
-            lock(&arriving.progress).is_complete.get_or_insert(is_complete);
+            arriving.progress.lock().is_complete.get_or_insert(is_complete);
             arriving.changed.notify_all();
         }
         self.changed.notify_all();
@@ -129,7 +130,7 @@ impl Receiving {
         find: impl Fn(&ReceivingState) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         let until = Instant::now() + timeout;
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         loop {
             if let Some(found) = find(&state)? {
                 return Ok(Some(found));
@@ -138,8 +139,7 @@ impl Receiving {
             if left.is_zero() {
                 return Ok(None);
             }
-            state =
-                self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, left);
         }
     }
 }
@@ -193,13 +193,13 @@ impl Read for LayerReader {
 
 impl Arriving {
     fn advance(&self, bytes: u64) {
-        lock(&self.progress).bytes += bytes;
+        self.progress.lock().bytes += bytes;
         self.changed.notify_all();
     }
 
     /// The archive is complete, although the layer is still being unpacked.
     fn complete(&self) {
-        lock(&self.progress).is_complete = Some(true);
+        self.progress.lock().is_complete = Some(true);
         self.changed.notify_all();
     }
 
@@ -208,10 +208,8 @@ impl Arriving {
     fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<u64>> {
         let is_waiting =
             |progress: &mut Arrived| progress.is_complete.is_none() && progress.bytes <= position;
-        let (progress, _) = self
-            .changed
-            .wait_timeout_while(lock(&self.progress), timeout, is_waiting)
-            .unwrap_or_else(PoisonError::into_inner);
+        let (progress, _) =
+            self.changed.wait_timeout_while(self.progress.lock(), timeout, is_waiting);
         match *progress {
             Arrived { is_complete: Some(true), .. } => Ok(Some(u64::MAX)),
             Arrived { is_complete: Some(false), .. } => {
@@ -266,11 +264,6 @@ impl<R: Read> Read for Recorder<R> {
         }
         Ok(n)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change is complete before code that can panic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use events::Journal;
 use tokio::sync::watch;
+use types::docker_names::TASK_LABEL_PREFIX;
 use types::{Event, EventKind, Timestamp};
 
 use crate::Error;
@@ -86,7 +87,7 @@ impl ImageStore {
         let config = self.resolve(&id).and_then(|image| self.config(&image));
         let mut attributes = config.map(|config| config.labels).unwrap_or_default();
         // These labels mark the events of tasks, which more users may read.
-        attributes.retain(|label, _| !label.starts_with("com.docker.swarm."));
+        attributes.retain(|label, _| !label.starts_with(TASK_LABEL_PREFIX));
         let event = Event::local(Timestamp::now(), EventKind::Image, action, id);
         self.events.report(Event { attributes, ..event }.with("name", name));
     }

@@ -4,9 +4,10 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use files::{RemoveOnDrop, remove_tree};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::Error;
@@ -104,7 +105,7 @@ impl StoreDir {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, StoreState> {
         // The state is consistent after a panic, because databases are replaced as a whole.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn document(&self, id: ImageId) -> Result<ConfigDocument, Error> {

@@ -10,6 +10,7 @@ use containers::container_id;
 use image::ImageId;
 use serde::{Deserialize, Serialize};
 use types::container_spec::Signal;
+use types::id::short_id;
 use types::local::{LocalSpec, RestartPolicy};
 use types::network::PublishedPort;
 use types::task::ContainerStatus;
@@ -19,9 +20,6 @@ use crate::{Error, restart};
 
 /// Version of the stored containers.
 const VERSION: u32 = 1;
-
-/// Number of digits of a short container ID.
-const SHORT_ID_DIGITS: usize = 12;
 
 /// Number of spaces at the end of a file, which keep room for its status on a full disk.
 const PADDING_BYTES: usize = 512;
@@ -190,7 +188,7 @@ impl LocalContainer {
 
     /// The start of its ID, which is also its default hostname.
     pub(crate) fn short_id(&self) -> String {
-        self.container_id()[..SHORT_ID_DIGITS].to_owned()
+        short_id(&self.container_id()).to_owned()
     }
 
     /// The hostname of the container, unless it has that of the node.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use background::TaskGroup;
 use containers::{ContainerExecutor, container_id};
 use files::failed_to;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use types::{Event, TaskId};
 
@@ -101,7 +102,7 @@ impl LocalContainers {
 
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
         // No code panics while it holds the lock, and each change is complete before a call that could.
-        self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.index.lock()
     }
 
     /// Path of the file of a container.

@@ -1,11 +1,12 @@
 //! A known container: its latest state, and the order of its changes.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::blocking;
 use files::{FileError, failed_to};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::Error;
@@ -222,6 +223,6 @@ impl Entry {
     /// Clients that wait for the next run.
     pub(crate) fn attaching(&self) -> MutexGuard<'_, Vec<oneshot::Sender<PreparedRun>>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.attaching.lock().unwrap_or_else(PoisonError::into_inner)
+        self.attaching.lock()
     }
 }

@@ -2,9 +2,9 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use background::blocking;
+use parking_lot::Mutex;
 use runtime::spec::HostEntry;
 
 use crate::LocalContainers;
@@ -35,7 +35,7 @@ impl LocalContainers {
 fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
     // Several linked containers can start at the same time.
     static REWRITING: Mutex<()> = Mutex::new(());
-    let _rewriting = REWRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _rewriting = REWRITING.lock();
     let mut text = String::new();
     let mut file = std::fs::File::open(path)?.take(HOSTS_BYTES_MAX);
     file.read_to_string(&mut text)?;

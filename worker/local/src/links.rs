@@ -12,14 +12,12 @@ use background::blocking;
 use containers::LinkSettings;
 use network_services::{ContainerNetworks, split_link};
 use runtime::spec::HostEntry;
+use types::id::SHORT_ID_LEN;
 use types::local::{LocalSpec, NetworkMode};
 
 use crate::container::LocalContainer;
 use crate::containers::register;
 use crate::{Error, LocalContainers, hosts};
-
-/// Length of the ID of a container in lists.
-const SHORT_ID_LEN: usize = 12;
 
 impl LocalContainer {
     fn has_links_on_default_bridge(&self) -> bool {

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use types::bandwidth::Bandwidth;
+use types::docker_names::MTU_OPTION;
 use types::network::{Mac, Network, NetworkAttachment, NetworkDriver, PublishedPort, endpoint_mac};
 use types::{NetworkId, TaskId};
 
@@ -412,7 +413,7 @@ fn other_subnets(network: &Network, addresses: &[IpNet]) -> Vec<IpNet> {
 /// The MTU option of a network.
 pub(crate) fn requested_mtu(network: &Network) -> Option<u32> {
     let options = &network.spec.options;
-    let requested = options.get("com.docker.network.driver.mtu").or_else(|| options.get("mtu"));
+    let requested = options.get(MTU_OPTION).or_else(|| options.get("mtu"));
     requested.and_then(|text| text.parse().ok())
 }
 

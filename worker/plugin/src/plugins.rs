@@ -1,12 +1,13 @@
 //! The plugins of a node: their names and their installation.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use background::{TaskGroup, blocking};
 use docker_wire::plugin::{Config, Plugin, Privilege, Settings};
 use files::RemoveOnDrop;
 use image_transfer::{ImagePuller, RemotePlugin};
+use parking_lot::{Mutex, MutexGuard};
 use registry::Credentials;
 use runtime::{ProgramSource, RuntimeOptions};
 use types::id::{OsRandom, RandomSource as _};
@@ -101,7 +102,7 @@ impl Plugins {
         let containers = Arc::clone(&shared.containers);
         let volumes = shared.volumes.clone();
         let (supervisor, handle) = Supervisor::new(record, containers, volumes);
-        lock(&shared.handles).push(handle);
+        shared.handles.lock().push(handle);
         let stop = shared.tasks.stopping();
         shared.tasks.spawn("plugin", async move {
             stop.run_until_cancelled(Box::pin(supervisor.run())).await;
@@ -111,7 +112,7 @@ impl Plugins {
 
     fn all(&self) -> Vec<(Plugin, Handle)> {
         let mut all = vec![];
-        lock(&self.shared.handles).retain(|handle| {
+        self.shared.handles.lock().retain(|handle| {
             let found = handle.plugin().map(|plugin| (plugin, handle.clone()));
             found.map(|found| all.push(found)).is_some()
         });
@@ -210,7 +211,7 @@ impl Plugins {
     fn add(&self, record: Record) -> Result<(), Error> {
         let dirs = &self.shared.containers.dirs;
         dirs.complete(&record)?;
-        let _installing = lock(&self.shared.installing);
+        let _installing = self.shared.installing.lock();
         self.check_unused(&record.plugin.name)?;
         dirs.commit(&record.plugin.id)?;
         self.supervise(record);
@@ -254,11 +255,6 @@ impl Plugins {
         let (_, handle) = self.find(key)?;
         handle.execute(key, command).await
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics while it holds a lock, and each change is atomic.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn reference(text: &str) -> Result<Reference, Error> {

@@ -8,13 +8,12 @@ use docker_wire::plugin::Plugin;
 use files::{FileError, failed_to};
 use serde::{Deserialize, Serialize};
 use types::FormatVersion;
+use types::id::short_id;
 
 use crate::mounts;
 
 const VERSION: u32 = 1;
 const FILE: &str = "plugin.json";
-/// Length of an ID in the path of a socket, which has a limit.
-const SHORT_ID_LEN: usize = 12;
 
 /// A plugin, as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +106,7 @@ impl Directories {
 
     /// The directory with the socket of a plugin.
     pub(crate) fn sockets(&self, id: &str) -> PathBuf {
-        self.run_dir.join(id.get(..SHORT_ID_LEN).unwrap_or(id))
+        self.run_dir.join(short_id(id))
     }
 
     /// The directory of a plugin that is being installed or removed.

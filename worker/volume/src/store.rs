@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use background::blocking;
 use events::Journal;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -170,12 +171,12 @@ impl State {
 impl Shared {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until no other thread changes files.
     pub(crate) fn begin_write(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writing.lock()
     }
 
     /// Waits for the selected unmounts, so that they do not reach their plugins after a later request.

@@ -4,9 +4,10 @@
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
 use types::TaskId;
 use types::volume::{ANONYMOUS_LABEL, DriverConfig};
@@ -154,7 +155,7 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
             let size = stream.read(&mut request).unwrap();
             let request = String::from_utf8_lossy(&request[..size]);
             let method = request.split([' ', '/']).nth(2).unwrap_or_default();
-            received.lock().unwrap().push(method.to_owned());
+            received.lock().push(method.to_owned());
             // It already has the volume `old`, and writes as Go's decoder permits.
             let body = match method {
                 "VolumeDriver.Get" if request.contains("\"old\"") => {
@@ -171,7 +172,7 @@ fn start_plugin(dir: &Path, name: &str) -> Arc<Mutex<Vec<String>>> {
 }
 
 async fn until_received(requests: &Mutex<Vec<String>>, method: &str) {
-    let is_received = || requests.lock().unwrap().iter().any(|request| request == method);
+    let is_received = || requests.lock().iter().any(|request| request == method);
     let received = async {
         while !is_received() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -204,7 +205,7 @@ async fn pruning_keeps_volumes_that_other_machines_may_use() {
     let (removed, _) = store.prune(names(&store)).await.unwrap();
     assert_eq!(removed, ["idle"]);
     assert_eq!(names(&store), ["bind", "nfs", "of-plugin", "used"]);
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     assert!(!requests.iter().any(|method| method.ends_with("Remove")));
 }
 
@@ -222,7 +223,7 @@ async fn plugin_unmounts_as_often_as_it_mounts() {
     assert_eq!(mounts.unwrap().len(), 2);
     store.release(task).unwrap();
     until_received(&requests, "VolumeDriver.Unmount").await;
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     let mounts = requests.iter().filter(|request| *request == "VolumeDriver.Mount");
     assert_eq!(mounts.count(), 1);
 }
@@ -240,7 +241,7 @@ async fn repeated_mount_is_unmounted_as_often() {
         let attached = store.attach(task, "web.1", std::slice::from_ref(&media));
         attached.await.unwrap();
     }
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     let changes = requests.iter().filter(|request| request.ends_with("ount"));
     let expected = ["Mount", "Unmount", "Mount"].map(|method| format!("VolumeDriver.{method}"));
     assert!(changes.eq(&expected), "{requests:?}");
@@ -262,7 +263,7 @@ async fn unmount_precedes_the_next_mount_and_the_removal() {
     }
     store.release(task).unwrap();
     store.remove("media").await.unwrap();
-    let requests = requests.lock().unwrap();
+    let requests = requests.lock();
     let expected = ["Mount", "Unmount", "Mount", "Unmount", "Remove"]
         .map(|method| format!("VolumeDriver.{method}"));
     assert!(requests.ends_with(&expected), "{requests:?}");
@@ -351,7 +352,7 @@ async fn volume_that_a_plugin_already_has_is_used() {
     assert_eq!(store.create(new("old")).await.unwrap().driver, "san");
     assert_eq!(store.create(new("other")).await.unwrap().driver, "local");
     assert!(store.of_plugins_only().await.is_empty());
-    assert!(!requests.lock().unwrap().contains(&"VolumeDriver.Create".to_owned()));
+    assert!(!requests.lock().contains(&"VolumeDriver.Create".to_owned()));
 
     store.remove("other").await.unwrap();
     assert_eq!(store.removed(), ["other"]);

@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 
 use super::results::{self, Results};
 use crate::build::{BIN_DIR_VAR, Executable};
@@ -161,7 +161,7 @@ impl Plan<'_> {
             total.add(self.run_job(job)?);
         }
         let queue = Mutex::new(others.into_iter());
-        let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = || queue.lock().next();
         let run_queue = || -> Result<Results> {
             let mut total = Results::default();
             while let Some(job) = next() {

@@ -1,8 +1,8 @@
 //! The state that the requests of builds share.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use types::image::Reference;
 use worker_api::images::{ImageId, Images};
@@ -35,14 +35,14 @@ impl Default for Builds {
 impl Builds {
     /// Records the images of a build, and forgets those that have lost their name.
     pub(super) fn record(&self, store: &Images, names: &[Reference], images: &[ImageId]) {
-        let mut all = self.platforms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.platforms.lock();
         all.extend(names.iter().map(|name| (name.clone(), images.to_vec())));
         all.retain(|name, images| images.len() > 1 && store.find(name) == Some(images[0]));
     }
 
     /// The images for all platforms, if the image with this name was built for several.
     pub(crate) fn platforms(&self, store: &Images, name: &Reference) -> Option<Vec<ImageId>> {
-        let all = self.platforms.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.platforms.lock();
         let images = all.get(name).filter(|images| store.find(name) == images.first().copied());
         images.cloned()
     }

@@ -1,12 +1,12 @@
 //! The client of a build, for the builder.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dockerfile::Ignore;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use registry::Credentials;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -47,7 +47,7 @@ pub(super) struct State {
 impl Caller {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         // Each change is a single call.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use background::blocking;
 use futures::channel::oneshot;
@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 use tonic::body::Body;
@@ -123,7 +124,7 @@ impl Control {
     }
 
     fn build(&self, id: &str) -> Result<watch::Sender<Build>, Status> {
-        let mut builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut builds = self.builds.lock();
         if builds.len() >= BUILDS_MAX && !builds.contains_key(id) {
             builds.retain(|_, build| build.borrow().returned.is_none() || build.sender_count() > 1);
             if builds.len() >= BUILDS_MAX {
@@ -245,7 +246,7 @@ impl Control {
         id: &str,
         inputs: &BTreeMap<String, wire::Definition>,
     ) -> Result<BTreeMap<String, Shared<oneshot::Receiver<Images>>>, Status> {
-        let builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
+        let builds = self.builds.lock();
         let mut results = BTreeMap::new();
         for (name, definition) in inputs {
             let other = targets::build_of(definition).filter(|other| other != id);

@@ -1,10 +1,10 @@
 //! Runs a build for a client.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use dockerfile::Lines;
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use worker_api::builds::{self as builder, Builder, Event, StepState};
 use worker_api::images::ImageId;

@@ -1,8 +1,9 @@
 //! The programs that clients have described for containers, and their results.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::containers::TerminalSize;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -40,7 +41,7 @@ pub(crate) struct Execs(Mutex<HashMap<String, Arc<Exec>>>);
 impl Execs {
     fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Exec>>> {
         // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<Arc<Exec>> {

@@ -1,8 +1,8 @@
 //! The sizes of the terminals of containers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::containers::TerminalSize;
 use tokio::sync::watch;
 use types::TaskId;
@@ -17,7 +17,7 @@ pub(crate) struct Terminals(Mutex<Sizes>);
 impl Terminals {
     fn sizes(&self) -> MutexGuard<'_, Sizes> {
         // No code panics while it holds the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The size of a terminal. Forgets those that neither a client nor a local container needs.

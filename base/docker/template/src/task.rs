@@ -4,6 +4,7 @@
 //! conditions. An unknown field is an error rather than an empty text, so that a mistyped one shows.
 //! Nodes and managers use the same code, because a container's host name is also a DNS record.
 
+use types::id::short_id;
 use types::{Platform, Task};
 use zeroize::Zeroizing;
 
@@ -11,9 +12,6 @@ use crate::{Placeholder, Template, TemplateError};
 
 /// Longest host name that the kernel accepts.
 pub const HOSTNAME_LEN_MAX: usize = 64;
-
-/// Number of characters of a short container ID, as in Docker.
-pub const SHORT_ID: usize = 12;
 
 /// Prefix of the placeholders for labels of the service.
 const LABELS: &str = ".Service.Labels.";
@@ -103,7 +101,7 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
 /// and those of other fields.
 pub fn tag(text: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String, Error> {
     let value = |field: &str| match field {
-        ".ID" => Ok(task.id.to_string()[..SHORT_ID].to_owned()),
+        ".ID" => Ok(short_id(task.id.as_str()).to_owned()),
         ".FullID" => Ok(task.id.to_string()),
         ".Name" => value(".Task.Name", task, task_node),
         ".ImageName" => Ok(task.spec.container.image.to_string()),

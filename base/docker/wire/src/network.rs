@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use types::docker_names::VXLAN_IDS_OPTION;
 use types::network::{AddressPool, NetworkDriver};
 use types::{Labels, Meta, Network as StoredNetwork, NetworkId, NetworkSpec, Timestamp};
 
@@ -17,8 +18,6 @@ pub use endpoint::{EndpointIpam, EndpointSettings};
 
 /// Option that encrypts an overlay network, whatever its value.
 const ENCRYPTED: &str = "encrypted";
-/// Option with the VXLAN network identifiers of an overlay network.
-pub const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -147,7 +146,7 @@ impl Network {
         if spec.driver == NetworkDriver::Overlay {
             let ids: Vec<String> =
                 network.subnets.iter().map(|subnet| subnet.vni.to_string()).collect();
-            options.insert(VXLAN_IDS.to_owned(), ids.join(","));
+            options.insert(VXLAN_IDS_OPTION.to_owned(), ids.join(","));
             if spec.encrypted {
                 options.entry(ENCRYPTED.to_owned()).or_default();
             }

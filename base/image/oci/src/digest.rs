@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use types::id::short_id;
 
 use crate::printable;
 
@@ -35,7 +36,7 @@ impl Digest {
 
     /// The first 12 hexadecimal digits.
     pub fn short(&self) -> String {
-        self.hex()[..12].to_owned()
+        short_id(&self.hex()).to_owned()
     }
 
     /// The 64 hexadecimal digits without prefix.

@@ -17,8 +17,6 @@ const DER_PREFIX: &[u8] = b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01
     \x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
 /// Size of an uncompressed point in bytes.
 const POINT_BYTES: usize = 65;
-/// Number of digits of an ID.
-const ID_DIGITS: usize = 12;
 
 /// A key that verifies signatures. It is parsed from PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +28,7 @@ impl PublicKey {
     /// A short name for messages: the first digits of the SHA-256 digest of the key in DER format.
     #[must_use]
     pub fn id(&self) -> String {
-        Digest::of(&self.der()).hex()[..ID_DIGITS].to_owned()
+        Digest::of(&self.der()).short()
     }
 
     #[must_use]

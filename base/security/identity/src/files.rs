@@ -8,8 +8,9 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use types::NodeRole;
 use zeroize::Zeroizing;
 
@@ -104,11 +105,11 @@ impl NodeFiles {
 
     /// Unlocks the key file.
     pub fn unlock(&self, key: &UnlockKey) -> Result<(), FilesError> {
-        let _writer = self.lock_writer();
+        let _writer = self.writer.lock();
         let stored = self.stored()?;
         let opened = stored.map_or(Err(KeyFileError::NotLocked), |file| file.unlock(key));
         opened.map_err(|source| self.bad_key_file(source))?;
-        *self.held() = Some(key.clone());
+        *self.unlock_key.lock() = Some(key.clone());
         self.recover()
     }
 
@@ -119,9 +120,9 @@ impl NodeFiles {
         key: Option<&UnlockKey>,
         change: impl FnOnce(&mut KeyFile) -> Result<(), KeyFileError>,
     ) -> Result<(), FilesError> {
-        let _writer = self.lock_writer();
+        let _writer = self.writer.lock();
         self.rewrite(key, change)?;
-        *self.held() = key.cloned();
+        *self.unlock_key.lock() = key.cloned();
         Ok(())
     }
 
@@ -165,12 +166,12 @@ impl NodeFiles {
     /// The change is durable on return. After a crash, the next [`NodeFiles::open`] restores either
     /// the old identity or the new one.
     pub fn save(&self, identity: &Identity) -> Result<(), FilesError> {
-        let _writer = self.lock_writer();
+        let _writer = self.writer.lock();
         for step in self.plan_save(identity)? {
             self.run(&step)?;
         }
         if identity.role() == NodeRole::Worker {
-            *self.held() = None;
+            *self.unlock_key.lock() = None;
         }
         Ok(())
     }
@@ -187,7 +188,7 @@ impl NodeFiles {
         if !file.is_locked() {
             return Ok(Some(file));
         }
-        let opened = match &*self.held() {
+        let opened = match &*self.unlock_key.lock() {
             Some(key) => file.unlock(key),
             None => Err(KeyFileError::Locked),
         };
@@ -210,7 +211,7 @@ impl NodeFiles {
         &self,
         change: impl FnOnce(&mut KeyFile) -> Result<(), KeyFileError>,
     ) -> Result<(), FilesError> {
-        let _writer = self.lock_writer();
+        let _writer = self.writer.lock();
         self.rewrite(self.current_key().as_ref(), change)
     }
 
@@ -230,8 +231,8 @@ impl NodeFiles {
 
     /// Removes the identity when the node leaves the cluster. Removes the key first.
     pub fn remove(&self) -> Result<(), FilesError> {
-        let _writer = self.lock_writer();
-        *self.held() = None;
+        let _writer = self.writer.lock();
+        *self.unlock_key.lock() = None;
         for name in [NODE_KEY, NODE_CERT, ROOT_CERT] {
             self.run(&Step::Remove { name: name.to_owned() })?;
             self.run(&Step::SyncDir)?;
@@ -356,16 +357,8 @@ impl NodeFiles {
         self.key_file()?.ok_or_else(|| FilesError::Missing { path: self.dir.join(NODE_KEY) })
     }
 
-    fn lock_writer(&self) -> MutexGuard<'_, ()> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn held(&self) -> MutexGuard<'_, Option<UnlockKey>> {
-        self.unlock_key.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn current_key(&self) -> Option<UnlockKey> {
-        self.held().clone()
+        self.unlock_key.lock().clone()
     }
 
     fn bad_key_file(&self, source: KeyFileError) -> FilesError {

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use futures::StreamExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use types::{Event, EventIndex, EventQuery, Timestamp};
 
@@ -167,7 +168,7 @@ impl Journal {
 impl Shared {
     pub(crate) fn recent(&self) -> MutexGuard<'_, Recent> {
         // No code panics while it holds the lock.
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 
     fn notify(&self, recent: MutexGuard<'_, Recent>) {

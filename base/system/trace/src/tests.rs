@@ -1,9 +1,10 @@
 //! Traces through several processes, which are one process here.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -12,7 +13,7 @@ struct Recorded(Arc<Mutex<Vec<SpanData>>>);
 
 impl SpanExporter for Recorded {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        self.0.lock().unwrap().extend(batch);
+        self.0.lock().extend(batch);
         Ok(())
     }
 }
@@ -57,7 +58,7 @@ async fn traces_continue_in_other_processes() {
     let position = response.run(work).await.unwrap();
     Span::caused_by(Some(position), "consequence", Timestamp::from_secs(1)).end(true);
 
-    let spans = std::mem::take(&mut *recorded.0.lock().unwrap());
+    let spans = std::mem::take(&mut *recorded.0.lock());
     let find = |name: &str| spans.iter().find(|span| span.name == name).unwrap();
     for (name, parent) in
         [("response", "command"), ("part", "response"), ("consequence", "response")]
@@ -77,7 +78,7 @@ async fn traces_continue_in_other_processes() {
     let (header, current) = passed_on.await.unwrap();
     assert!(header.ends_with("-00"), "{header}");
     assert_eq!(current, None);
-    assert!(recorded.0.lock().unwrap().is_empty());
+    assert!(recorded.0.lock().is_empty());
 
     // Invalid headers begin a trace.
     for invalid in ["", "00", &sent[..20], &sent.to_uppercase(), &sent.repeat(2)] {

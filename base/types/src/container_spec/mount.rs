@@ -25,10 +25,10 @@ pub struct Mount {
     /// Permissions of a tmpfs's root directory; zero means 1777.
     pub tmpfs_mode: u32,
     /// Options of a volume.
-    #[serde(rename = "VolumeOptions", skip_serializing_if = "is_default")]
+    #[serde(rename = "VolumeOptions", skip_serializing_if = "crate::is_default")]
     pub volume: VolumeOptions,
     /// Options of an image mount.
-    #[serde(rename = "ImageOptions", skip_serializing_if = "is_default")]
+    #[serde(rename = "ImageOptions", skip_serializing_if = "crate::is_default")]
     pub image: ImageOptions,
     /// Whether programs in a tmpfs can be executed.
     pub tmpfs_exec: bool,
@@ -51,7 +51,7 @@ pub struct BindOptions {
     /// Whether a missing source is created as a directory.
     pub create_mountpoint: bool,
     /// New SELinux label of the source.
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub relabel: Relabel,
 }
 
@@ -127,8 +127,4 @@ impl std::fmt::Display for MountKind {
             Self::Image => "image",
         })
     }
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

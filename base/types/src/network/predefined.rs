@@ -1,12 +1,10 @@
 //! The networks that exist on every node. Nodes and managers know them by name; only users see their IDs.
 
 use crate::NetworkId;
-use crate::id::ID_LEN;
+use crate::id::{ID_LEN, SHORT_ID_LEN};
 
 /// Their names, with the digit that their ID repeats.
 const NETWORKS: [(&str, char); 3] = [("bridge", '0'), ("host", '1'), ("none", '2')];
-/// Length of an ID in tables. Shorter keys never select a predefined network, because `1` can be a name.
-const SHORT_ID_LEN: usize = 12;
 
 /// The ID of the predefined network with this name.
 pub fn id(name: &str) -> Option<NetworkId> {
@@ -17,6 +15,7 @@ pub fn id(name: &str) -> Option<NetworkId> {
 /// Replaces the ID of a predefined network with its name, and keeps other keys.
 pub fn canonical_key(key: &str) -> &str {
     let is_id = |digit| {
+        // Shorter keys never select a predefined network, because `1` can be a name.
         (SHORT_ID_LEN..=ID_LEN).contains(&key.len()) && key.chars().all(|given| given == digit)
     };
     let known = NETWORKS.into_iter().find(|(_, digit)| is_id(*digit));

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
+use types::id::short_id;
 use types::{EventKind, TaskId, Timestamp};
 
 use super::states;
@@ -68,7 +69,7 @@ pub(super) fn events(view: &View<'_>) -> Option<Markup> {
 /// Drops the digest of an image, and most of the ID of a container.
 fn short(value: &str) -> &str {
     if value.len() == 64 && value.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        &value[..12]
+        short_id(value)
     } else {
         value.split("@sha256:").next().unwrap_or_default()
     }

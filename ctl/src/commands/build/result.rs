@@ -3,14 +3,12 @@
 use std::path::Path;
 
 use proto::builds::Built;
+use types::id::short_id;
 
 use super::exports::Output;
 use super::{Build, ProgressMode};
 use crate::error::Error;
 use crate::output;
-
-/// Number of digits of a short ID.
-const SHORT_LEN: usize = 12;
 
 impl Build {
     /// Whether standard error is for people.
@@ -37,7 +35,7 @@ impl Build {
             return Ok(output::line(&built.id)?);
         }
         let id = built.id.trim_start_matches("sha256:");
-        output::line(format!("Successfully built {}", id.get(..SHORT_LEN).unwrap_or(id)))?;
+        output::line(format!("Successfully built {}", short_id(id)))?;
         for name in &self.tag {
             output::line(format!("Successfully tagged {name}"))?;
         }

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use compose::{Project, Service};
 use proto::daemon::{ListImagesRequest, RemoveImageRequest};
 use tonic::Code;
+use types::id::short_id;
 use types::image::Reference;
 
 use super::existing::Existing;
@@ -16,7 +17,7 @@ use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, row, shown};
 use crate::output::human;
-use crate::output::task_list::{ID_LEN, truncate, without_digest};
+use crate::output::task_list::{truncate, without_digest};
 
 const COLUMNS: [Column; 5] = [
     shown("ContainerName", "CONTAINER"),
@@ -68,7 +69,7 @@ impl Images {
                 container.name.clone().into(),
                 repository.into(),
                 tag.into(),
-                truncate(id.trim_start_matches("sha256:"), ID_LEN).into(),
+                short_id(id.trim_start_matches("sha256:")).into(),
                 size.unwrap_or_default().into(),
             ];
             rows.push(row(&COLUMNS, cells));

@@ -4,6 +4,7 @@ use clap::Args;
 use proto::local::{self as wire, ListRequest};
 use selection::container::{Container, Selection, State};
 use types::Timestamp;
+use types::id::short_id;
 
 use super::ports;
 use crate::connection::connect::{Connection, Host};
@@ -36,8 +37,6 @@ const COLUMNS: [Column; 17] = [
     hidden("Size", "SIZE"),
 ];
 
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 /// Length of a command in tables, without quotes.
 const COMMAND_LEN: usize = 20;
 /// Length of a mount in tables.
@@ -169,10 +168,11 @@ impl Ls {
                 text.to_owned()
             }
         };
-        let id = if self.no_trunc { container.id.clone() } else { truncate(&container.id, ID_LEN) };
+        let id =
+            if self.no_trunc { container.id.clone() } else { short_id(&container.id).to_owned() };
         let image = match container.image.strip_prefix("sha256:") {
             _ if self.no_trunc => container.image.as_str(),
-            Some(digits) => digits.get(..ID_LEN).unwrap_or(digits),
+            Some(digits) => short_id(digits),
             None => without_digest(&container.image),
         };
         let marked = if container.is_task {

@@ -9,12 +9,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
+use types::stack::STACK_LABEL;
 
 use super::dockerd::Objects;
 use super::finding::{Finding, Verdict};
 use crate::error::Error;
-
-const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// Networks that Docker creates itself.
 const PREDEFINED: [&str; 4] = ["bridge", "docker_gwbridge", "host", "none"];

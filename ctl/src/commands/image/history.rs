@@ -3,6 +3,7 @@
 use clap::Args;
 use proto::daemon::GetHistoryRequest;
 use types::Timestamp;
+use types::id::short_id;
 
 use super::inspect;
 use super::platform::PlatformFlag;
@@ -23,8 +24,6 @@ const COLUMNS: [Column; 6] = [
 
 /// Length of an instruction in the table.
 const CREATED_BY_LEN: usize = 45;
-/// Length of an ID without `--no-trunc`.
-const ID_LEN: usize = 12;
 /// The ID of earlier steps, which are not images of their own.
 const MISSING: &str = "<missing>";
 
@@ -60,7 +59,7 @@ impl History {
         let image = inspect::find(&connection, self.image.clone()).await?;
         let id = image["Id"].as_str().unwrap_or_default();
         let mut id = Some(match id.strip_prefix("sha256:") {
-            Some(digits) if !self.no_trunc => truncate(digits, ID_LEN),
+            Some(digits) if !self.no_trunc => short_id(digits).to_owned(),
             Some(_) | None => id.to_owned(),
         });
         let images = connection.images()?;

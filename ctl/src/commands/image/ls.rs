@@ -5,6 +5,7 @@ use proto::daemon::{ImageSummary, ListImagesRequest};
 use selection::image::Patterns;
 use selection::prune::Selection;
 use types::Timestamp;
+use types::id::short_id;
 
 use super::filter;
 use crate::connection::connect::{Connection, Host};
@@ -26,8 +27,6 @@ const COLUMNS: [Column; 7] = [
     hidden("CreatedAt", "CREATED AT"),
 ];
 
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 /// Placeholder for a missing name.
 const NONE: &str = "<none>";
 
@@ -115,7 +114,7 @@ impl Ls {
 
     fn row(&self, image: &ImageSummary, (repository, tag): (&str, &str), now: Timestamp) -> Row {
         let plain = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
-        let id = if self.no_trunc { image.id.clone() } else { truncate(plain, ID_LEN) };
+        let id = if self.no_trunc { image.id.clone() } else { short_id(plain).to_owned() };
         let created = Timestamp(image.created);
         let since = if created.is_set() { human::ago(now, created) } else { "N/A".to_owned() };
         row(

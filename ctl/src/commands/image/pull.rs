@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 use clap::Args;
 use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
+use types::id::short_id;
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
@@ -15,9 +16,6 @@ use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
 use crate::output::human;
-
-/// Length of a layer's digest in the progress.
-const LAYER_LEN: usize = 12;
 
 /// Download images from a registry
 #[derive(Args, Debug)]
@@ -176,5 +174,5 @@ impl Progress {
 
 fn short(digest: &str) -> &str {
     let hex = digest.strip_prefix("sha256:").unwrap_or(digest);
-    hex.get(..LAYER_LEN).unwrap_or(hex)
+    short_id(hex)
 }

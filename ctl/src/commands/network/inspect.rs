@@ -1,11 +1,12 @@
 //! `swarmctl network inspect`
 
 use clap::Args;
-use docker_wire::network::{Endpoint, Network, Peer, VXLAN_IDS};
+use docker_wire::network::{Endpoint, Network, Peer};
 use proto::control::{GetNetworkResponse, NetworkService};
 use proto::local::LocalNetwork;
 use serde_json::{Map, Value, json};
 use types::TaskState;
+use types::docker_names::VXLAN_IDS_OPTION;
 use types::network::{NetworkDriver, PublishedPort};
 
 use super::scopes::{Found, Scopes};
@@ -111,7 +112,7 @@ fn described(stored: &types::Network, is_local: bool) -> Network {
     if stored.spec.driver == NetworkDriver::None {
         network.driver = "none";
     }
-    network.options.remove(VXLAN_IDS);
+    network.options.remove(VXLAN_IDS_OPTION);
     network.ipam.config.get_or_insert_default();
     network.peers.get_or_insert_default();
     network

@@ -5,6 +5,7 @@ use proto::ConvertError;
 use proto::control::{ListNetworksRequest, NetworkView};
 use selection::network::Candidate;
 use serde_json::Value;
+use types::id::short_id;
 use types::{Network, filter};
 
 use super::scope;
@@ -28,9 +29,6 @@ const COLUMNS: [Column; 9] = [
     hidden("Labels", "LABELS"),
     hidden("CreatedAt", "CREATED AT"),
 ];
-
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 
 /// List networks
 #[derive(Args, Debug)]
@@ -128,7 +126,7 @@ fn rows(mut networks: Vec<Listed>, no_trunc: bool) -> Vec<Row> {
         row(
             &COLUMNS,
             [
-                if no_trunc { id } else { truncate(&id, ID_LEN) }.into(),
+                if no_trunc { id } else { short_id(&id).to_owned() }.into(),
                 spec.name.as_str().into(),
                 spec.driver.to_string().into(),
                 scope(is_local).into(),

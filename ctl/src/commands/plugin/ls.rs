@@ -3,6 +3,7 @@
 use clap::Args;
 use docker_wire::plugin::{FILTER_KEYS, Plugin};
 use proto::daemon::ListPluginsRequest;
+use types::id::SHORT_ID_LEN;
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -20,8 +21,7 @@ const COLUMNS: [Column; 6] = [
     shown("Error", "ERROR"),
     hidden("PluginReference", "REFERENCE"),
 ];
-/// Lengths of an ID and of other texts, unless they are shown completely.
-const ID_LEN: usize = 12;
+/// Length of a text, unless it is shown completely.
 const TEXT_LEN: usize = 45;
 
 /// List plugins
@@ -68,7 +68,7 @@ impl Ls {
                 text
             }
         };
-        let id_len = if self.no_trunc { usize::MAX } else { ID_LEN };
+        let id_len = if self.no_trunc { usize::MAX } else { SHORT_ID_LEN };
         let values = [
             truncate(&plugin.id, id_len).into(),
             plugin.name.into(),

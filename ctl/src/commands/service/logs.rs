@@ -8,15 +8,13 @@ use proto::control::{
 };
 use proto::logs::{LogLine, LogOptions, LogStream};
 use proto::rpc::Streaming;
+use types::id::short_id;
 use types::{Node, Task, Timestamp};
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
 use crate::output::task_list::truncate;
-
-/// Length of a task ID in a prefix.
-const ID_LEN: usize = 12;
 
 /// Fetch the logs of a service or task
 #[derive(Args, Debug)]
@@ -190,7 +188,7 @@ impl Logs {
     /// `service.slot.task@node`, padded to align the lines.
     fn prefix(&self, names: &mut Names, line: &LogLine) -> String {
         let short = |id: &str| {
-            if self.no_trunc { id.to_owned() } else { truncate(id, ID_LEN) }
+            if self.no_trunc { id.to_owned() } else { short_id(id).to_owned() }
         };
         let task = names.tasks.get(&line.task_id).filter(|_| !self.no_resolve);
         let mut name = match task {
@@ -263,7 +261,7 @@ impl Names {
                     self.tasks.insert(task.id.to_string(), task.name());
                 }
             }
-            let unknown = || truncate(&line.service_id, ID_LEN);
+            let unknown = || short_id(&line.service_id).to_owned();
             self.tasks.entry(line.task_id.clone()).or_insert_with(unknown);
         }
         Ok(())

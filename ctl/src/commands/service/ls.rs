@@ -2,6 +2,7 @@
 
 use clap::Args;
 use proto::control::{ListServicesRequest, ServiceView};
+use types::id::short_id;
 use types::network::PublishMode;
 use types::service::ServiceMode;
 use types::{Service, filter};
@@ -23,9 +24,6 @@ const COLUMNS: [Column; 6] = [
     shown("Image", "IMAGE"),
     shown("Ports", "PORTS"),
 ];
-
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 
 /// List services
 #[derive(Args, Debug)]
@@ -71,7 +69,7 @@ fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
         row(
             &COLUMNS,
             [
-                if list.quiet { id } else { truncate(&id, ID_LEN) }.into(),
+                if list.quiet { id } else { short_id(&id).to_owned() }.into(),
                 spec.name.as_str().into(),
                 spec.mode.as_str().into(),
                 replicas.into(),

@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 
 use proto::containers::ContainerStatistics;
 use types::TaskId;
+use types::id::short_id;
 
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human::{memory, size};
 use crate::output::natural;
 use crate::output::task_list::truncate;
-
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 
 const COLUMNS: [Column; 10] = [
     shown("ID", "CONTAINER ID"),
@@ -115,7 +113,7 @@ impl Table {
     fn row(&self, node: &str, usage: &Usage) -> Row {
         let latest = &usage.latest;
         let (id, name) = if self.is_truncated {
-            (truncate(&latest.id, ID_LEN), short_name(&latest.name))
+            (short_id(&latest.id).to_owned(), short_name(&latest.name))
         } else {
             (latest.id.clone(), &*latest.name)
         };

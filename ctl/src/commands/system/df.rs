@@ -7,6 +7,7 @@ use proto::daemon::{
 };
 use proto::local::{Container, ListRequest};
 use types::escape;
+use types::id::short_id;
 
 use crate::commands::container::is_running;
 use crate::connection::connect::{Connection, Host};
@@ -16,7 +17,7 @@ use crate::output;
 use crate::output::format::{Column, Format, Row, print_list, row, shown};
 use crate::output::human;
 use crate::output::table::table;
-use crate::output::task_list::{ID_LEN, truncate, without_digest};
+use crate::output::task_list::{truncate, without_digest};
 
 const COLUMNS: [Column; 5] = [
     shown("Type", "TYPE"),
@@ -134,7 +135,7 @@ fn usage(kind: &str, [count, active]: [usize; 2], [bytes, reclaimable]: [u64; 2]
 fn details(images: &[ImageSummary], containers: &[Container], volumes: &[Volume]) -> String {
     let images = images.iter().map(|image| {
         let id = image.id.trim_start_matches("sha256:");
-        [truncate(id, ID_LEN), image.names.join(", "), human::size(image.size_bytes)]
+        [short_id(id).to_owned(), image.names.join(", "), human::size(image.size_bytes)]
     });
     let containers = containers.iter().map(|container| {
         let image = without_digest(&container.image).to_owned();

@@ -14,6 +14,7 @@ use proto::local::{
 };
 use selection::prune::{KEYS, Selection};
 use types::Timestamp;
+use types::id::short_id;
 
 use crate::commands::volume;
 use crate::connection::connect::{Connection, Host};
@@ -26,8 +27,6 @@ use crate::output::task_list::truncate;
 
 /// Maximum number of names of each kind before the confirmation.
 const NAMES_MAX: usize = 20;
-/// Length of the ID of an image without a name.
-const ID_LEN: usize = 12;
 
 /// Remove unused data
 #[derive(Args, Debug, Default)]
@@ -238,7 +237,7 @@ impl Unused {
 
 fn image_name(image: &ImageSummary) -> String {
     match &image.names[..] {
-        [] => truncate(image.id.trim_start_matches("sha256:"), ID_LEN),
+        [] => short_id(image.id.trim_start_matches("sha256:")).to_owned(),
         names => names.join(", "),
     }
 }

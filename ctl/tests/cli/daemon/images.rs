@@ -7,7 +7,7 @@ use proto::daemon as wire;
 use proto::rpc::{Responses, Streaming};
 use tonic::{Request, Response, Status};
 
-use super::{GrpcResult, Recorder, lock};
+use super::{GrpcResult, Recorder};
 
 type Chunks = Pin<Box<dyn Stream<Item = Result<Vec<u8>, Status>> + Send>>;
 
@@ -17,7 +17,7 @@ impl Recorder {
         while let Some(chunk) = chunks.next().await {
             archive.extend(chunk?);
         }
-        *lock(&self.0.archive) = archive;
+        *self.0.archive.lock() = archive;
         Ok(())
     }
 }

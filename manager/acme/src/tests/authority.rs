@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use bytes::Bytes;
 use http::{Request, Response};
+use parking_lot::{Mutex, MutexGuard};
 use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -46,7 +46,7 @@ pub(super) struct Order {
 
 impl TestAuthority {
     pub(super) fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap()
+        self.records.lock()
     }
 
     fn respond(&self, request: &Request<Bytes>) -> Response<Bytes> {

@@ -72,7 +72,7 @@ mod tests {
         let spec = |name: &str| NetworkSpec { name: name.to_owned(), ..NetworkSpec::default() };
         let front = api.create_network(spec("front")).await.unwrap().network.id;
         let back = api.create_network(spec("back")).await.unwrap().network.id;
-        *fixture.leader.checks.lock().unwrap() = vec![
+        *fixture.leader.checks.lock() = vec![
             node(1, "", vec![front, back]),
             node(2, "", vec![back]),
             node(3, "the node is down", vec![]),
@@ -108,7 +108,7 @@ mod tests {
         fixture.act(action).await;
         let mut check = node(1, "", vec![]);
         check.host.findings = vec![Finding::warning("addresses", "conflict", "")];
-        *fixture.leader.checks.lock().unwrap() = vec![check.clone()];
+        *fixture.leader.checks.lock() = vec![check.clone()];
         let shown = fixture.api.verify_networks("", true).await.unwrap();
         assert_eq!(shown, [check]);
     }

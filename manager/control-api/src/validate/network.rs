@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use store::subnets::VNIS_KEY;
+use types::docker_names::{MTU_OPTION, VXLAN_IDS_OPTION};
 use types::network::{
     AddressPool, NetworkDriver, PROXY_ADDRESS_DEFAULT, PROXY_ADDRESS_OPTION, VNI_MAX,
 };
@@ -24,7 +24,7 @@ const PREFIX_MAX_V4: u8 = 30;
 const PREFIX_MAX_V6: u8 = 126;
 
 /// Driver option for the MTU, and its short form.
-const MTU_KEYS: [&str; 2] = ["com.docker.network.driver.mtu", "mtu"];
+const MTU_KEYS: [&str; 2] = [MTU_OPTION, "mtu"];
 
 /// Validates a network, as far as possible without the cluster.
 pub fn network_spec(spec: &NetworkSpec) -> Checked {
@@ -113,8 +113,8 @@ fn combinations(spec: &NetworkSpec) -> Checked {
 /// Rejects unknown options. Otherwise, a typo in `encrypted` would result in plaintext traffic.
 fn options(spec: &NetworkSpec) -> Checked {
     let known: &[&str] = match spec.driver {
-        NetworkDriver::Overlay if spec.ingress => &[VNIS_KEY, PROXY_ADDRESS_OPTION],
-        NetworkDriver::Overlay => &[VNIS_KEY],
+        NetworkDriver::Overlay if spec.ingress => &[VXLAN_IDS_OPTION, PROXY_ADDRESS_OPTION],
+        NetworkDriver::Overlay => &[VXLAN_IDS_OPTION],
         NetworkDriver::Macvlan => &["parent", "macvlan_mode"],
         NetworkDriver::Ipvlan => &["parent", "ipvlan_mode", "ipvlan_flag"],
         NetworkDriver::Bridge | NetworkDriver::Host | NetworkDriver::None => &[],
@@ -139,7 +139,7 @@ fn options(spec: &NetworkSpec) -> Checked {
         if !is_encryption && !known.contains(&key.as_str()) {
             return Err(Invalid::new(field, unknown_option(spec, known)));
         }
-        if key == VNIS_KEY {
+        if key == VXLAN_IDS_OPTION {
             vnis(&field, value, spec.pools.len())?;
         }
         if key == PROXY_ADDRESS_OPTION && spec.proxy_address().is_none() {

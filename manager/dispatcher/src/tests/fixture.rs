@@ -1,9 +1,10 @@
 //! A dispatcher with a store without Raft, and scripted agents.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use proto::dispatcher::dispatcher_client::DispatcherClient;
 use proto::dispatcher::{self as wire, agent_message, manager_message};
 use proto::rpc::Streaming;
@@ -46,7 +47,7 @@ impl Fixture {
         let machines: Arc<Mutex<BTreeMap<NodeId, bool>>> = Arc::default();
         let answering = machines.clone();
         let dispatcher = Dispatcher::new(Options {
-            answers: Arc::new(move |node| answering.lock().unwrap().get(&node).copied()),
+            answers: Arc::new(move |node| answering.lock().get(&node).copied()),
             store: store.clone(),
             proposer: proposer.clone(),
             leader_addr: Arc::new(|| Some("10.0.0.9:2377".to_owned())),
@@ -96,7 +97,7 @@ impl Fixture {
     /// Sets whether the machine of a node answers gossip.
     pub(super) fn set_answers(&self, number: u128, answers: bool) {
         let node = NodeId::from_number(number);
-        self.machines.lock().unwrap().insert(node, answers);
+        self.machines.lock().insert(node, answers);
     }
 
     pub(super) async fn propose(&self, actions: Vec<Action>) {
@@ -231,13 +232,13 @@ async fn send(outgoing: &mpsc::Sender<wire::AgentMessage>, message: agent_messag
 pub(super) struct Slow {
     pub(super) inner: Arc<LocalProposer>,
     pub(super) gate: tokio::sync::Semaphore,
-    pub(super) sizes: std::sync::Mutex<Vec<usize>>,
+    pub(super) sizes: parking_lot::Mutex<Vec<usize>>,
 }
 
 #[boxed::future]
 impl Propose for Slow {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
-        self.sizes.lock().unwrap().push(actions.len());
+        self.sizes.lock().push(actions.len());
         self.gate.acquire().await.unwrap().forget();
         self.inner.propose(actions).await
     }

@@ -1,7 +1,8 @@
 //! Reports of agents and their effects.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use proto::dispatcher::{self as wire, agent_message};
 use store::testing::LocalProposer;
 use store::{Action, LoopMonitor, Store};
@@ -126,7 +127,7 @@ async fn reports_received_during_a_transaction_are_combined() {
         |n| Action::TaskDesired { task: TaskId::from_number(n), desired: TaskState::Remove };
     let asking = async {
         let mut written = vec![writer.write(vec![action(0)]).await];
-        while slow.sizes.lock().unwrap().is_empty() {
+        while slow.sizes.lock().is_empty() {
             tokio::task::yield_now().await;
         }
         for number in 1..=10 {
@@ -139,7 +140,7 @@ async fn reports_received_during_a_transaction_are_combined() {
         drop(writer);
     };
     tokio::join!(writing, asking);
-    assert_eq!(*slow.sizes.lock().unwrap(), [1, 200, 10, 90]);
+    assert_eq!(*slow.sizes.lock(), [1, 200, 10, 90]);
 }
 
 #[tokio::test]
@@ -160,7 +161,7 @@ async fn many_node_descriptions_are_split_into_transactions() {
     drop(writer);
     queue.commit_all(proposer.clone(), System::host(), LoopMonitor::default()).await;
     written.await.unwrap().unwrap();
-    let sizes = proposer.sizes.lock().unwrap().clone();
+    let sizes = proposer.sizes.lock().clone();
     assert_eq!(sizes, [10; 5]);
     assert!(sizes[0] * largest < store::TRANSACTION_BYTES_MAX / 8 * 7);
 }

@@ -4,11 +4,12 @@
 //! factor. The library has no parameter for its clock, so each of its tasks has a task-local one.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Keeps each clock ahead of the real time. A request that openraft stamps outside of its tasks then looks old,
@@ -49,11 +50,11 @@ impl Default for Clock {
 impl Clock {
     /// Number of real seconds in a second of this clock.
     pub(crate) fn factor(&self) -> u32 {
-        self.setting().factor
+        self.0.lock().factor
     }
 
     pub(crate) fn set_factor(&self, factor: u32) {
-        let mut setting = self.setting();
+        let mut setting = self.0.lock();
         if setting.factor != factor {
             let at = Instant::now();
             let shown = setting.shown_at(at);
@@ -83,16 +84,12 @@ impl Clock {
     }
 
     fn now(&self) -> Time {
-        self.setting().shown_at(Instant::now())
+        self.0.lock().shown_at(Instant::now())
     }
 
     fn real(&self, time: Time) -> Instant {
-        let setting = *self.setting();
+        let setting = *self.0.lock();
         setting.at + (time - setting.shown) * setting.factor
-    }
-
-    fn setting(&self) -> MutexGuard<'_, Setting> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

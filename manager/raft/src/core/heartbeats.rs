@@ -2,10 +2,11 @@
 //! timeout would hide how long a late response takes.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use parking_lot::{Mutex, MutexGuard};
 use proto::raft as pb;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -46,7 +47,7 @@ struct Sent {
 
 impl Unanswered {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Sent>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn push(&self, reply: oneshot::Sender<Response>) {

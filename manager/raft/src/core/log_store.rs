@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 
 use super::codec::{self, Malformed};
@@ -55,12 +56,8 @@ impl LogStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Cache> {
-        lock(&self.cache)
+        self.cache.lock()
     }
-}
-
-fn lock(cache: &Mutex<Cache>) -> MutexGuard<'_, Cache> {
-    cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RaftLogReader<TypeConfig> for LogReader {
@@ -68,7 +65,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        Ok(lock(&self.cache).entries.range(range).map(|(_, e)| e.clone()).collect())
+        Ok(self.cache.lock().entries.range(range).map(|(_, e)| e.clone()).collect())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -78,12 +75,12 @@ impl RaftLogReader<TypeConfig> for LogReader {
             bytes += 64 + payload_bytes(entry);
             first || bytes <= READ_BYTES_MAX
         };
-        let cache = lock(&self.cache);
+        let cache = self.cache.lock();
         Ok(cache.entries.range(start..end).map(|(_, e)| e).take_while(fits).cloned().collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(lock(&self.cache).vote)
+        Ok(self.cache.lock().vote)
     }
 }
 

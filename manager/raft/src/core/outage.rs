@@ -3,9 +3,9 @@
 //! calls.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::transport::{CallError, Lane};
@@ -37,7 +37,7 @@ impl OutageLog {
 
     /// Members that have not responded to heartbeats and requests for votes for some time.
     pub(crate) fn unreachable(&self, now: Instant) -> BTreeSet<u64> {
-        let outages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let outages = self.0.lock();
         let lost = outages.iter().filter(|((_, lane), outage)| {
             let lasts = |since| now.duration_since(since) >= OUTAGE_MIN;
             *lane == Lane::Control && outage.since.is_some_and(lasts)
@@ -46,7 +46,7 @@ impl OutageLog {
     }
 
     fn update<T>(&self, member: u64, lane: Lane, update: impl FnOnce(&mut Outage) -> T) -> T {
-        let mut outages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outages = self.0.lock();
         update(outages.entry((member, lane)).or_default())
     }
 }

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -110,11 +110,11 @@ impl SharedState {
 
     /// Whether `id` was removed. Its messages are rejected with this reason.
     pub(crate) fn is_removed(&self, id: u64) -> bool {
-        self.removed.read().unwrap_or_else(PoisonError::into_inner).contains(&id)
+        self.removed.read().contains(&id)
     }
 
     pub(crate) fn set_removed(&self, removed: &BTreeSet<u64>) {
-        self.removed.write().unwrap_or_else(PoisonError::into_inner).clone_from(removed);
+        self.removed.write().clone_from(removed);
         if removed.contains(&self.member_id) {
             self.evict();
         }
@@ -122,12 +122,12 @@ impl SharedState {
 
     /// Last known address of member `id`.
     pub(crate) fn addr(&self, id: u64) -> Option<String> {
-        self.addrs.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        self.addrs.read().get(&id).cloned()
     }
 
     /// Records the address of member `id`. openraft keeps using the first address of a member.
     pub(crate) fn set_addr(&self, id: u64, addr: &str) {
-        let mut addrs = self.addrs.write().unwrap_or_else(PoisonError::into_inner);
+        let mut addrs = self.addrs.write();
         if addrs.get(&id).is_none_or(|known| known != addr) {
             addrs.insert(id, addr.to_owned());
         }
@@ -135,52 +135,52 @@ impl SharedState {
 
     /// Records a heartbeat of a leader.
     pub(crate) fn record_leader_contact(&self, leader: u64, now: Instant) {
-        let mut contact = self.leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contact = self.leader_contact.lock();
         *contact = Some((leader, now));
     }
 
     /// Time of the last heartbeat, if it came from `leader`.
     pub(crate) fn leader_contact(&self, leader: u64) -> Option<Instant> {
-        let contact = self.leader_contact.lock().unwrap_or_else(PoisonError::into_inner);
+        let contact = self.leader_contact.lock();
         contact.and_then(|(id, at)| (id == leader).then_some(at))
     }
 
     /// Records whether this member has a leader.
     pub(crate) fn set_has_leader(&self, has_leader: bool) {
-        let mut lost_at = self.leader_lost_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost_at = self.leader_lost_at.lock();
         *lost_at = (!has_leader).then(|| lost_at.unwrap_or_else(Instant::now));
     }
 
     pub(crate) fn time_without_leader(&self) -> Duration {
-        let lost_at = self.leader_lost_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost_at = self.leader_lost_at.lock();
         lost_at.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Records the members that do not respond to the leader.
     pub(crate) fn set_lost_by_leader(&self, members: Vec<u64>) {
-        let mut lost = self.lost_by_leader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.lost_by_leader.lock();
         *lost = members.into_iter().collect();
     }
 
     /// Members that did not respond to the leader at its last heartbeat.
     pub(crate) fn lost_by_leader(&self) -> BTreeSet<u64> {
         let lost = self.lost_by_leader.lock();
-        lost.unwrap_or_else(PoisonError::into_inner).clone()
+        lost.clone()
     }
 
     /// Keeps an error whose type openraft would lose.
     pub(crate) fn set_fault(&self, error: Error) {
-        *self.fault.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.fault.lock() = Some(error);
     }
 
     pub(crate) fn take_fault(&self) -> Option<Error> {
-        self.fault.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.fault.lock().take()
     }
 
     /// Counts an applied entry of `bytes`. Requests a snapshot after `entries_max` entries, or as soon
     /// as there are too many bytes.
     pub(crate) fn record_entry(&self, bytes: usize, entries_max: u64) {
-        let mut growth = self.growth.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut growth = self.growth.lock();
         growth.entries += 1;
         growth.bytes += bytes as u64;
         if growth.entries >= entries_max || growth.bytes >= self.log_bytes_max {
@@ -191,18 +191,18 @@ impl SharedState {
 
     /// Counts an entry that this member has committed as leader.
     pub(crate) fn record_write(&self, took: Duration) {
-        let mut writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writes = self.writes.lock();
         writes.count += 1;
         writes.time += took;
     }
 
     pub(crate) fn writes(&self) -> Writes {
-        *self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.writes.lock()
     }
 
     /// A snapshot was started.
     pub(crate) fn reset_growth(&self) {
-        *self.growth.lock().unwrap_or_else(PoisonError::into_inner) = Growth::default();
+        *self.growth.lock() = Growth::default();
     }
 
     /// Waits until a snapshot is due because of the length or size of the log.

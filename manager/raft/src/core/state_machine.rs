@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use proto::raft as pb;
 
 use super::codec;
@@ -194,7 +195,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let encode = self
             .encode
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .take()
             .ok_or_else(|| io::Error::other("the snapshot has already been built"))?;
         let header = pb::SnapshotHeader {

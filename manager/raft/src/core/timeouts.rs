@@ -10,9 +10,9 @@
 //! managers that restart.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -106,7 +106,7 @@ impl Timeouts {
             contact.last_at - contact.first_at >= STEADY_MIN
                 && round_trip.is_some_and(|time| time <= self.heartbeat / 4)
         };
-        let state = self.state();
+        let state = self.state.lock();
         let troubled_at = state.paused_at.max(state.missed_at);
         let is_calm = troubled_at.is_none_or(|at| at.elapsed() >= AGE_MAX);
         if self.factor() == 1 && is_calm && state.members.values().all(is_quick) {
@@ -128,7 +128,7 @@ impl Timeouts {
 
     /// Takes the role of this member, and the factor in its state machine.
     pub(crate) fn update(&self, is_leading: bool, stored: Option<u32>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_leading = is_leading;
         state.is_adaptive = stored.is_some();
         if !state.is_known || (is_leading && !state.is_adaptive) {
@@ -138,7 +138,7 @@ impl Timeouts {
 
     /// Takes the factor of the leader.
     pub(crate) fn follow(&self, factor: u32) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_known = true;
         state.members.clear();
         self.set_factor(factor);
@@ -146,7 +146,7 @@ impl Timeouts {
 
     /// Records that a message of a member has arrived, and its round trip if it is a response.
     pub(crate) fn record(&self, member: u64, round_trip: Option<Duration>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let now = Instant::now();
         let members = &mut state.members;
         members.retain(|_, contact| now - contact.last_at < AGE_MAX);
@@ -168,12 +168,12 @@ impl Timeouts {
 
     /// Records that this process was suspended or overloaded, which says nothing about the others.
     pub(crate) fn record_pause(&self) {
-        self.state().paused_at = Some(Instant::now());
+        self.state.lock().paused_at = Some(Instant::now());
     }
 
     /// Records a heartbeat without a response.
     pub(crate) fn record_miss(&self) {
-        self.state().missed_at = Some(Instant::now());
+        self.state.lock().missed_at = Some(Instant::now());
         self.missed.notify_one();
     }
 
@@ -184,7 +184,7 @@ impl Timeouts {
 
     /// Whether a message of this member has arrived within [`Self::contact`], or had no chance to.
     pub(crate) fn has_contact(&self, member: u64) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let at = state.members.get(&member).map(|contact| contact.last_at);
         at.max(state.paused_at).is_some_and(|at| at.elapsed() <= self.contact())
     }
@@ -210,10 +210,6 @@ impl Timeouts {
 
     fn set_factor(&self, factor: u32) {
         self.clock.set_factor(factor.clamp(1, FACTOR_MAX));
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,8 +4,9 @@ mod torn;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raft as pb;
 
@@ -348,7 +349,7 @@ impl Backend for Faulty {
             return Err(io::Error::from(io::ErrorKind::StorageFull));
         }
         self.commits_left -= 1;
-        *self.written.lock().unwrap() += 1;
+        *self.written.lock() += 1;
         Ok(())
     }
 
@@ -378,7 +379,7 @@ fn write_error_fails_all_later_commands() {
                 assert_eq!(error.kind(), kind);
             }
             assert!(wal.run(Command::Close).await.is_err());
-            assert_eq!(*written.lock().unwrap(), 2);
+            assert_eq!(*written.lock(), 2);
             let gone = wal.run(|d| Command::Vote(vec![], d)).await.unwrap_err();
             assert_eq!(gone.kind(), io::ErrorKind::BrokenPipe);
         });
@@ -405,7 +406,7 @@ fn queued_commands_share_a_sync() {
             (0..200).map(|i| wal.run(move |d| Command::Append(vec![entry(i, vec![])], d)));
         let outcomes = futures::future::join_all(appends).await;
         assert!(outcomes.iter().all(Result::is_ok));
-        assert!(*written.lock().unwrap() < 20, "{} syncs for 200 appends", written.lock().unwrap());
+        assert!(*written.lock() < 20, "{} syncs for 200 appends", written.lock());
     });
 }
 

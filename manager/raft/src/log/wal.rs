@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raft as pb;
 use tokio::sync::mpsc;
@@ -127,16 +128,12 @@ impl Wal {
 
     /// Queues [`Command::Committed`] with the next command: alone, it would wake the thread for nothing.
     pub(crate) fn set_committed(&self, encoded: Vec<u8>) {
-        *self.committed() = Some(encoded);
-    }
-
-    fn committed(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
-        self.committed.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.committed.lock() = Some(encoded);
     }
 
     /// Queues a command; its `Done` receives the result.
     pub(crate) async fn send(&self, command: Command) -> io::Result<()> {
-        let committed = self.committed().take().map(Command::Committed);
+        let committed = self.committed.lock().take().map(Command::Committed);
         for command in committed.into_iter().chain([command]) {
             self.tx.send(command).await.map_err(|_| stopped())?;
         }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use swarm_raft::{BoxError, DataKey, Dialer, Options, Raft, StateMachine, Status};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -32,22 +33,22 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn commands(&self) -> Vec<String> {
-        let state = self.state.lock().unwrap();
+        let state = self.state.lock();
         state.0.iter().map(|c| String::from_utf8_lossy(c).into_owned()).collect()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.state.lock().unwrap().0.len()
+        self.state.lock().0.len()
     }
 
     pub(crate) fn restores(&self) -> usize {
-        self.state.lock().unwrap().1
+        self.state.lock().1
     }
 }
 
 impl StateMachine for Journal {
     fn apply(&self, _: u64, data: &[u8]) -> Result<Vec<u8>, BoxError> {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.0.push(data.to_vec());
         let text = String::from_utf8_lossy(&data[..data.len().min(20)]);
         Ok(format!("{}. {text}", state.0.len()).into_bytes())
@@ -58,7 +59,7 @@ impl StateMachine for Journal {
     }
 
     fn snapshot(&self) -> Box<dyn FnOnce() -> Vec<u8> + Send> {
-        let commands = self.state.lock().unwrap().0.clone();
+        let commands = self.state.lock().0.clone();
         Box::new(move || {
             let mut bytes = Vec::new();
             for command in commands {
@@ -78,7 +79,7 @@ impl StateMachine for Journal {
             commands.push(command.to_vec());
             data = rest;
         }
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         state.0 = commands;
         state.1 += 1;
         Ok(())
@@ -107,12 +108,12 @@ impl Net {
     }
 
     fn token(&self, addr: SocketAddr) -> CancellationToken {
-        self.cuts.lock().unwrap().entry(addr).or_default().clone()
+        self.cuts.lock().entry(addr).or_default().clone()
     }
 
     /// From now on, the member at this address denies all calls, as to a demoted node.
     pub(crate) fn deny(&self, addr: SocketAddr) {
-        self.denying.lock().unwrap().insert(addr);
+        self.denying.lock().insert(addr);
     }
 
     fn cut(&self, addr: SocketAddr) {
@@ -120,7 +121,7 @@ impl Net {
     }
 
     pub(crate) fn heal(&self, addr: SocketAddr) {
-        self.cuts.lock().unwrap().remove(&addr);
+        self.cuts.lock().remove(&addr);
     }
 }
 
@@ -239,7 +240,7 @@ impl Node {
         };
         let denying = Arc::clone(&net.denying);
         let authorize = InterceptorLayer::new(move |request| {
-            if denying.lock().unwrap().contains(&addr) {
+            if denying.lock().contains(&addr) {
                 Err(tonic::Status::permission_denied("a worker may not call"))
             } else {
                 Ok(request)

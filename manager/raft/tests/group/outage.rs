@@ -1,9 +1,10 @@
 //! An unreachable member causes few connection attempts and few log lines on the leader.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 use tracing_subscriber::filter::Targets;
@@ -36,7 +37,7 @@ struct Lines(Arc<Mutex<Vec<u8>>>);
 
 impl Lines {
     fn take(&self) -> Vec<String> {
-        let text = std::mem::take(&mut *self.0.lock().unwrap());
+        let text = std::mem::take(&mut *self.0.lock());
         let text = String::from_utf8(text).unwrap();
         text.lines().map(ToOwned::to_owned).collect()
     }
@@ -44,7 +45,7 @@ impl Lines {
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(line);
+        self.0.lock().extend_from_slice(line);
         Ok(line.len())
     }
 

@@ -8,7 +8,7 @@ use crate::{Action, Object, Transaction};
 fn network(id: u128, name: &str, vnis: &str) -> Network {
     let mut spec = NetworkSpec { name: name.into(), ..NetworkSpec::default() };
     if !vnis.is_empty() {
-        spec.options.insert(VNIS_KEY.into(), vnis.into());
+        spec.options.insert(VXLAN_IDS_OPTION.into(), vnis.into());
     }
     Network { id: NetworkId::from_number(id), meta: Meta::default(), spec, subnets: vec![] }
 }

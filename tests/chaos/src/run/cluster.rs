@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -15,10 +15,11 @@ use e2e::authority::Authority;
 use e2e::docker::http::Response;
 use e2e::site::Site;
 use harness::{Lab, LabOptions, Namespace, Programs, words};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::witness::{Clock, UNPOISONED, Witness, node_index};
+use super::witness::{Clock, Witness, node_index};
 use crate::history::History;
 use crate::schedule::Schedule;
 
@@ -128,19 +129,19 @@ impl Cluster {
     }
 
     pub(super) fn lab(&self) -> RwLockReadGuard<'_, Lab> {
-        self.lab.read().expect(UNPOISONED)
+        self.lab.read()
     }
 
     pub(super) fn lab_mut(&self) -> RwLockWriteGuard<'_, Lab> {
-        self.lab.write().expect(UNPOISONED)
+        self.lab.write()
     }
 
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().expect(UNPOISONED)
+        self.history.lock()
     }
 
     pub(super) fn roles(&self) -> MutexGuard<'_, Roles> {
-        self.roles.lock().expect(UNPOISONED)
+        self.roles.lock()
     }
 
     /// The indexes of all nodes.

@@ -5,14 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use anyhow::Result;
+use parking_lot::Mutex;
 
 use crate::history::{Container, Role, Time};
-
-pub(super) const UNPOISONED: &str = "no code panics while it holds the lock";
 
 /// The time of the history. It is zero until it starts.
 #[derive(Clone, Default)]
@@ -74,7 +73,7 @@ impl Witness {
 
     /// All processes, except those that ended before the time zero.
     pub(super) fn all(&self) -> Vec<Process> {
-        let mut processes = self.processes.lock().expect(UNPOISONED).clone();
+        let mut processes = self.processes.lock().clone();
         processes.retain(|process| process.container.end != Some(Time::ZERO));
         processes
     }
@@ -125,12 +124,12 @@ fn follow(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) ->
     };
     let pid = peer.pid.as_raw_nonzero().get();
     let index = {
-        let mut processes = processes.lock().expect(UNPOISONED);
+        let mut processes = processes.lock();
         processes.push(Process { container, pid });
         processes.len() - 1
     };
     for line in lines {
-        let mut processes = processes.lock().expect(UNPOISONED);
+        let mut processes = processes.lock();
         if line == "exit" {
             processes[index].container.has_exited = true;
         } else {
@@ -138,6 +137,6 @@ fn follow(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) ->
         }
     }
     let end = clock.now();
-    processes.lock().expect(UNPOISONED)[index].container.end = Some(end);
+    processes.lock()[index].container.end = Some(end);
     Some(())
 }

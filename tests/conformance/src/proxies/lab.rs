@@ -4,13 +4,14 @@ use std::io::{self, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use harness::debian::Debian;
 use harness::server::Server;
 use harness::{Namespace, Programs, eventually, run};
+use parking_lot::Mutex;
 use proxy_client::{Backend, Options, ProgramSource, Route, RoutedService, Table};
 use swarm_e2e::clients::{self, Client};
 use tokio::runtime::Runtime;
@@ -144,7 +145,7 @@ fn serve(mut stream: &TcpStream, script: &Mutex<Script>) -> io::Result<()> {
         stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?;
     }
     request.read_body(&mut input, 0)?;
-    let mut script = script.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut script = script.lock();
     let mut response = script.head.clone().into_bytes();
     if !client::has_no_body(request.word(0), &script.status) {
         response.extend(&script.body);
@@ -170,7 +171,7 @@ impl Lab {
         }
         head.extend(["HTTP/1.1 ", &status, "\r\nConnection: close\r\n", &framing]);
         head.extend(case.headers("response").into_iter().map(|line| line + "\r\n"));
-        let script = || self.script.lock().unwrap_or_else(PoisonError::into_inner);
+        let script = || self.script.lock();
         *script() =
             Script { head: head + "\r\n", body, status: status[..3].to_owned(), request: None };
 

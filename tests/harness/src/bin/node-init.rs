@@ -11,10 +11,11 @@ use std::io::{BufRead, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitOptions};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 use swarm_harness::host;
@@ -101,9 +102,7 @@ fn reap(reaped: &Reaped) {
         match rustix::process::wait(WaitOptions::empty()) {
             Ok(Some((pid, _))) => {
                 let pid = u32::try_from(pid.as_raw_nonzero().get()).unwrap_or(0);
-                if let Some(ended) =
-                    reaped.lock().expect("no code panics while it holds the lock").get_mut(&pid)
-                {
+                if let Some(ended) = reaped.lock().get_mut(&pid) {
                     *ended = true;
                 }
             }
@@ -181,7 +180,7 @@ impl Init {
         let log = OpenOptions::new().create(true).append(true).open(log).context(log.to_owned())?;
         // The lock keeps the reaper from consuming the exit of a short-lived process before it is
         // registered.
-        let mut reaped = self.reaped.lock().expect("no code panics while it holds the lock");
+        let mut reaped = self.reaped.lock();
         let child = Command::new(program)
             .args(args)
             .stdin(Stdio::null())
@@ -192,21 +191,13 @@ impl Init {
             .with_context(|| format!("running {program}"))?;
         let pid = child.id();
         reaped.insert(pid, false);
-        *self.daemon.lock().expect("no code panics while it holds the lock") = Some(pid);
+        *self.daemon.lock() = Some(pid);
         Ok(pid.to_string())
     }
 
     fn stop(&self, signal: i32) -> Result<String> {
-        let pid = self
-            .daemon
-            .lock()
-            .expect("no code panics while it holds the lock")
-            .take()
-            .context("no daemon was started")?;
-        let ended = || {
-            self.reaped.lock().expect("no code panics while it holds the lock").get(&pid)
-                == Some(&true)
-        };
+        let pid = self.daemon.lock().take().context("no daemon was started")?;
+        let ended = || self.reaped.lock().get(&pid) == Some(&true);
         if !ended() {
             send(pid, signal)?;
         }

@@ -4,11 +4,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use base64::Engine as _;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// Number of the last synchronization.
@@ -42,7 +42,7 @@ impl Channel {
 
     /// Waits until QEMU reports an event.
     pub(super) fn wait_event(&self, event: &str, limit: Duration) -> Result<()> {
-        let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stream = self.0.lock();
         while receive(&mut stream, event, limit)?["event"] != event {}
         Ok(())
     }
@@ -55,7 +55,7 @@ impl Channel {
         limit: Duration,
         is_accepted: impl Fn(&Value) -> bool,
     ) -> Result<Value> {
-        let mut stream = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stream = self.0.lock();
         let request = json!({ "execute": command, "arguments": arguments });
         writeln!(stream.get_mut(), "{request}").with_context(|| format!("sending {command}"))?;
         loop {

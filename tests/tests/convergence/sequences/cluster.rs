@@ -1,11 +1,12 @@
 //! A [`World`] with the control API in front of it, whose nodes also report their volumes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use manager::control_api::{
     ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember,
 };
+use parking_lot::{Mutex, MutexGuard};
 use store::{Action, Propose, ProposeError, State, Store};
 use swarm_tests::scenario::{Machine, World};
 use transport::authorize::Caller;
@@ -48,7 +49,7 @@ impl Manager {
     }
 
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().expect("a panic ends the sequence")
+        self.world.lock()
     }
 
     /// Lets the control API see what has happened in the world.

@@ -1,11 +1,12 @@
 //! Simulated machine that outlives its agents.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use executor::testing::SimulatedExecutor;
 use executor::{Controller, Error, Exit, LogStream};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::logs::{LogLine, LogOptions, LogStreamName};
 use types::node::NodeDescription;
@@ -35,38 +36,38 @@ struct Container {
 impl Machine {
     /// Ends a container as if its program had exited.
     pub(super) fn exit(&self, task: u128, code: i32) {
-        let containers = self.containers.lock().unwrap();
+        let containers = self.containers.lock();
         containers[&TaskId::from_number(task)].exit.send_replace(Some(code));
     }
 
     pub(super) fn fail_next(&self, request: &'static str, error: Error) {
-        self.errors.lock().unwrap().push((request, error));
+        self.errors.lock().push((request, error));
     }
 
     pub(super) fn hang_in_prepare(&self, hangs: bool) {
-        *self.hangs.lock().unwrap() = hangs;
+        *self.hangs.lock() = hangs;
     }
 
     /// Requests since the last call.
     pub(super) fn requests(&self) -> Vec<String> {
-        std::mem::take(&mut *self.requests.lock().unwrap())
+        std::mem::take(&mut *self.requests.lock())
     }
 
     pub(super) fn has_container(&self, task: u128) -> bool {
-        self.containers.lock().unwrap().contains_key(&TaskId::from_number(task))
+        self.containers.lock().contains_key(&TaskId::from_number(task))
     }
 
     fn note(&self, request: &'static str, task: TaskId) -> Result<(), Error> {
         let number = (0..100).find(|n| TaskId::from_number(*n) == task).expect("a test's task");
-        self.requests.lock().unwrap().push(format!("{request} {number}"));
+        self.requests.lock().push(format!("{request} {number}"));
         let panics = {
-            let mut left = self.panics.lock().unwrap();
+            let mut left = self.panics.lock();
             let before = *left;
             *left = before.saturating_sub(1);
             before
         };
         assert_eq!(panics, 0, "on purpose");
-        let mut errors = self.errors.lock().unwrap();
+        let mut errors = self.errors.lock();
         match errors.iter().position(|(name, _)| *name == request) {
             Some(index) => Err(errors.remove(index).1),
             None => Ok(()),
@@ -79,13 +80,13 @@ pub(super) struct Sim(pub(super) Arc<Machine>);
 
 impl SimulatedExecutor for Sim {
     fn describe(&self) -> NodeDescription {
-        self.0.description.lock().unwrap().clone()
+        self.0.description.lock().clone()
     }
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
         Arc::new(SimController { machine: self.0.clone(), id: task.id })
     }
     fn retain(&self, known: &BTreeSet<TaskId>) {
-        let mut containers = self.0.containers.lock().unwrap();
+        let mut containers = self.0.containers.lock();
         containers.retain(|id, _| known.contains(id));
     }
 }
@@ -97,7 +98,7 @@ struct SimController {
 
 impl SimController {
     fn container(&self) -> Option<Arc<Container>> {
-        self.machine.containers.lock().unwrap().get(&self.id).cloned()
+        self.machine.containers.lock().get(&self.id).cloned()
     }
 }
 
@@ -108,11 +109,11 @@ impl Controller for SimController {
     }
     async fn prepare(&self) -> Result<(), Error> {
         self.machine.note("prepare", self.id)?;
-        while *self.machine.hangs.lock().unwrap() {
+        while *self.machine.hangs.lock() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         let container = Arc::new(Container { exit: watch::Sender::new(None) });
-        self.machine.containers.lock().unwrap().entry(self.id).or_insert(container);
+        self.machine.containers.lock().entry(self.id).or_insert(container);
         Ok(())
     }
     async fn start(&self) -> Result<(), Error> {
@@ -137,7 +138,7 @@ impl Controller for SimController {
     }
     async fn remove(&self) -> Result<(), Error> {
         self.machine.note("remove", self.id)?;
-        self.machine.containers.lock().unwrap().remove(&self.id);
+        self.machine.containers.lock().remove(&self.id);
         Ok(())
     }
     fn status(&self) -> Option<ContainerStatus> {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use executor::testing::NoNetworks;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use proto::dispatcher::assignment_change::Change;
 use proto::dispatcher::assignments::Kind;
 use proto::dispatcher::dispatcher_server::{Dispatcher, DispatcherServer};
@@ -37,7 +38,7 @@ pub(super) struct Network {
 #[boxed::future]
 impl ManagerDialer for Network {
     async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
-        let manager = self.addrs.lock().unwrap().get(addr).cloned().ok_or("connection refused")?;
+        let manager = self.addrs.lock().get(addr).cloned().ok_or("connection refused")?;
         let (client, server) = tokio::io::duplex(256 << 10);
         manager.send(server).await?;
         let mut client = Some(client);
@@ -85,7 +86,7 @@ pub(super) struct Publisher {
 impl Manager {
     pub(super) fn start(network: &Network, addr: &str) -> Self {
         let (dial, dialled) = mpsc::channel(16);
-        network.addrs.lock().unwrap().insert(addr.to_owned(), dial);
+        network.addrs.lock().insert(addr.to_owned(), dial);
         let (sessions_tx, sessions) = mpsc::channel(16);
         let (publishers_tx, publishers) = mpsc::channel(16);
         let (leader, leader_rx) = watch::channel(None);

@@ -317,7 +317,7 @@ async fn changed_node_description_is_reported() {
     let mut node = Node::new(&network);
     node.start(&["m1"]);
     let mut session = manager.session().await;
-    node.machine.description.lock().unwrap().hostname = "renamed".to_owned();
+    node.machine.description.lock().hostname = "renamed".to_owned();
     match session.receive().await {
         Some(agent_message::Message::Description(described)) => {
             assert_eq!(described.hostname, "renamed");

@@ -167,7 +167,7 @@ async fn problem_of_running_task_is_visible_until_it_is_solved() {
 #[tokio::test(start_paused = true)]
 async fn panicked_runner_is_replaced() {
     let (_manager, node, mut session) = in_session().await;
-    *node.machine.panics.lock().unwrap() = 2;
+    *node.machine.panics.lock() = 2;
     session.complete(&[task(1)]).await;
     session.until(1, TaskState::Running).await;
     session.change(vec![update(task(2))]).await;

@@ -6,11 +6,12 @@ use std::fs::{File, Permissions};
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use dockerfile::{MountKind, Sharing};
 use oci::Digest;
+use parking_lot::Mutex;
 use tokio::sync::RwLock;
 use types::Timestamp;
 
@@ -45,7 +46,7 @@ impl Caches {
     }
 
     fn lock_of(&self, path: PathBuf) -> Arc<RwLock<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         Arc::clone(locks.entry(path).or_default())
     }

@@ -71,7 +71,7 @@ impl Case {
             (Err(error), false) => check("error", self.error(error)),
             (Ok(_), false) => check("error", vec!["the build succeeds".to_owned()]),
             (Err(error), true) => {
-                let output = String::from_utf8_lossy(&client.output.lock().unwrap()).into_owned();
+                let output = String::from_utf8_lossy(&client.output.lock()).into_owned();
                 check("error", vec![format!("{} {output}", failure::chain(error))]);
             }
         }
@@ -175,7 +175,7 @@ impl Case {
                 format!("{rule}: {} (line {line})", lines[1])
             }));
         }
-        let mut found = client.warnings.lock().unwrap().clone();
+        let mut found = client.warnings.lock().clone();
         // A failed build of BuildKit can end before its checks.
         let is_recorded = !expected.is_empty() || self.expected["exit"] == json!(0);
         expected.sort_unstable();
@@ -189,7 +189,7 @@ impl Case {
 
     fn steps(&self, client: &CaseClient) -> Vec<String> {
         let steps = self.expected["second"]["steps"].as_array().into_iter().flatten();
-        let found = client.steps.lock().unwrap();
+        let found = client.steps.lock();
         let mut problems = Vec::new();
         for step in steps {
             // A single stage has no name here.

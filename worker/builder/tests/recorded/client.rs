@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use dockerfile::Ignore;
+use parking_lot::Mutex;
 use swarm_builder::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
@@ -106,17 +106,17 @@ impl Client for CaseClient {
     async fn report(&self, event: Event) {
         match event {
             Event::Step { title, state, .. } => {
-                let mut steps = self.steps.lock().unwrap();
+                let mut steps = self.steps.lock();
                 match state {
                     StepState::Cached => drop(steps.insert(title.to_string(), true)),
                     StepState::Completed => drop(steps.insert(title.to_string(), false)),
                     StepState::Started | StepState::Failed(_) => {}
                 }
             }
-            Event::Output { bytes, .. } => self.output.lock().unwrap().extend(bytes),
+            Event::Output { bytes, .. } => self.output.lock().extend(bytes),
             Event::Warnings(warnings) => {
                 let texts = warnings.iter().map(ToString::to_string);
-                self.warnings.lock().unwrap().extend(texts);
+                self.warnings.lock().extend(texts);
             }
         }
     }

@@ -84,7 +84,7 @@ async fn downloads_are_added_and_used_as_contexts() {
     let image = node.build(downloads.clone(), &client).await.unwrap();
     let expected = ["d/moved 644 7:7 a", "d/p 644 7:7 p", "named 644 0:0 f", "pinned 600 0:0 a"];
     assert_eq!(node.files(image), expected);
-    let shown = format!("{:?} {:?}", node.images.parts(image), client.steps.lock().unwrap());
+    let shown = format!("{:?} {:?}", node.images.parts(image), client.steps.lock());
     assert!(!shown.contains("hidden"), "{shown}");
     let layer = node.images.layers(&image).unwrap().pop().unwrap();
     assert_eq!(shell(&layer, "stat -c %Y pinned"), "1445412480");

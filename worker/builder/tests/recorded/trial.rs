@@ -16,7 +16,7 @@ pub(crate) fn request(dockerfile: &str) -> BuildRequest {
 
 impl CaseClient {
     pub(crate) fn text(&self) -> String {
-        String::from_utf8_lossy(&self.output.lock().unwrap()).into_owned()
+        String::from_utf8_lossy(&self.output.lock()).into_owned()
     }
 }
 

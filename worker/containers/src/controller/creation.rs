@@ -9,7 +9,7 @@ use runtime::{Container, ExitStatus, Step};
 use trace::Span;
 use types::Timestamp;
 
-use super::{Inner, Observed, lock, passing};
+use super::{Inner, Observed, passing};
 use crate::records::Record;
 use crate::resources::Preparation;
 
@@ -117,7 +117,7 @@ impl Inner {
             resource.connect(new, &container).await?;
         }
         let sandbox = new.sandbox.take();
-        *lock(&self.observed) = Observed {
+        *self.observed.lock() = Observed {
             container: Some(container),
             exit: None,
             is_oom_reported: false,
@@ -154,7 +154,7 @@ impl Inner {
     pub(super) async fn remove(&self, container: Option<Container>) -> Result<(), Error> {
         if let Some(container) = container {
             container.remove().await.map_err(passing)?;
-            lock(&self.observed).container = None;
+            self.observed.lock().container = None;
             self.report("destroy", |event| event);
         }
         let mut released = self.disconnect().await;

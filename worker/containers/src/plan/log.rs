@@ -6,7 +6,8 @@ use std::path::Path;
 use image::ImageConfig;
 use runtime::log::check_tls;
 use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
-use template::task::{self, SHORT_ID, TaskNode};
+use template::task::{self, TaskNode};
+use types::id::short_id;
 use types::log_driver::{self, LogSettings, SyslogAddress};
 use types::{Labels, LogDriver, Task};
 
@@ -92,7 +93,7 @@ fn plan_receiver(
                 return Err(Error::Log(reason));
             }
             let mut fields = [
-                ("CONTAINER_ID", task.id.to_string()[..SHORT_ID].to_owned()),
+                ("CONTAINER_ID", short_id(task.id.as_str()).to_owned()),
                 ("CONTAINER_ID_FULL", task.id.to_string()),
                 ("CONTAINER_NAME", task.container_name()),
                 ("CONTAINER_TAG", tag.clone()),

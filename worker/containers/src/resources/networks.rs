@@ -1,12 +1,13 @@
 //! The networks of a container: its interfaces, published ports and names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use background::blocking;
 use executor::Error;
 use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf};
+use parking_lot::MutexGuard;
 use runtime::Container;
 use trace::Span;
 use types::{Event, EventKind, NetworkId, Task, TaskId, Timestamp};
@@ -38,7 +39,7 @@ impl Shared {
 
     fn reported(&self) -> MutexGuard<'_, BTreeMap<TaskId, BTreeSet<NetworkId>>> {
         let reported = self.reported_networks.lock();
-        reported.unwrap_or_else(PoisonError::into_inner)
+        reported
     }
 
     /// Reports each change once, although a user and the controller can adjust a container at the same time.

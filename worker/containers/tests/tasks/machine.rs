@@ -6,13 +6,14 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use background::TaskGroup;
 use executor::{Controller, Executor as _, Outcome, step};
 use futures::StreamExt as _;
 use image::{ImageId, ImageStore, ImportChanges};
 use network_services::{KeyTiming, Networks};
+use parking_lot::Mutex;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
 use swarm_containers::{ContainerExecutor, NodeResources, Options};
@@ -207,7 +208,7 @@ impl Machine {
                 }
                 stream.read_exact(&mut vec![0; length]).unwrap();
                 let method = request.split(' ').nth(1).unwrap();
-                received.lock().unwrap().push(method.to_owned());
+                received.lock().push(method.to_owned());
                 let body = match method {
                     "/Plugin.Activate" => "{\"Implements\":[\"VolumeDriver\"]}".to_owned(),
                     "/VolumeDriver.Mount" => format!("{{\"Mountpoint\":\"{mountpoint}\"}}"),

@@ -1,7 +1,8 @@
 //! Tables for the state machine, with a scripted controller.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use types::TaskStatus;
 use types::logs::LogOptions;
@@ -23,7 +24,7 @@ impl Scripted {
     }
 
     fn note(&self, request: &'static str) -> Result<(), Error> {
-        self.requests.lock().unwrap().push(request);
+        self.requests.lock().push(request);
         self.answer.clone()
     }
 }
@@ -118,7 +119,7 @@ async fn successful_task_passes_all_states() {
             (Complete, "finished", ""),
         ]
     );
-    assert_eq!(*controller.requests.lock().unwrap(), ["prepare", "start", "wait"]);
+    assert_eq!(*controller.requests.lock(), ["prepare", "start", "wait"]);
 }
 
 #[tokio::test]
@@ -126,7 +127,7 @@ async fn task_with_desired_state_ready_is_not_started() {
     let controller = Scripted::new(Ok(()), Ok(Exit::default()));
     let steps = run(TaskState::Assigned, TaskState::Ready, &controller).await;
     assert_eq!(steps.last().unwrap().0, TaskState::Ready);
-    assert_eq!(*controller.requests.lock().unwrap(), ["prepare"]);
+    assert_eq!(*controller.requests.lock(), ["prepare"]);
 }
 
 #[tokio::test]
@@ -188,7 +189,7 @@ async fn shutdown_is_reported_from_every_active_state() {
                 assert!(steps.is_empty(), "{from} is an end");
             } else {
                 assert_eq!(history(&steps), [(TaskState::Shutdown, "shutdown", "")]);
-                assert_eq!(*controller.requests.lock().unwrap(), ["shutdown"]);
+                assert_eq!(*controller.requests.lock(), ["shutdown"]);
             }
         }
     }

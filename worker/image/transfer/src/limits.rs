@@ -1,8 +1,9 @@
 //! Limits that apply to each registry, node, image or layer, so that none waits for another.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A number of permits for each key.
@@ -20,7 +21,7 @@ impl<K: Clone + Ord> Limits<K> {
     /// Waits for a permit of this key.
     pub(crate) async fn acquire(&self, key: &K) -> OwnedSemaphorePermit {
         let permits = {
-            let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut used = self.used.lock();
             // Only this list refers to unused ones.
             used.retain(|_, permits| Arc::strong_count(permits) > 1);
             let permits = used.entry(key.clone());

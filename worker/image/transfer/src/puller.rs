@@ -8,7 +8,7 @@ mod trust;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::{blocking, on_thread};
@@ -18,6 +18,7 @@ use futures::{TryStreamExt as _, stream};
 use image::{Documents, ImageId, ImageStore, ImageSummary, MissingLayer, Progress, Pull};
 use oci::Digest;
 use oci::manifest::Descriptor;
+use parking_lot::{Mutex, MutexGuard};
 use registry::{Client, Credentials, Download};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -360,7 +361,7 @@ impl ImagePuller {
 impl Shared {
     /// Images and registries that were unavailable recently.
     fn unavailable(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        let mut unavailable = self.unavailable.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unavailable = self.unavailable.lock();
         unavailable.retain(|_, since| since.elapsed() < LOOKUP_PAUSE);
         unavailable
     }

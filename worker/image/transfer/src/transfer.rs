@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use background::on_thread;
 use bytes::Bytes;
 use image::{Documents, ImageStore, LayerReader, SIGNATURES_MAX};
 use oci::Digest;
+use parking_lot::Mutex;
 use proto::images::image_transfer_client::ImageTransferClient;
 use proto::images::image_transfer_server::ImageTransfer;
 use proto::images::{GetImageRequest, GetImageResponse, GetLayerRequest, GetLayerResponse};
@@ -67,7 +68,7 @@ impl ImagePermissions {
     /// Allows a node to read an image.
     pub fn allow(&self, node: NodeId, image: Digest) {
         let now = Instant::now();
-        let mut permissions = self.permissions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut permissions = self.permissions.lock();
         permissions.retain(|_, since| now.duration_since(*since) < PERMISSION_MAX);
         if permissions.len() < PERMISSIONS_MAX {
             permissions.insert((node, image), now);
@@ -96,7 +97,7 @@ impl ImagePermissions {
     }
 
     fn is_allowed(&self, node: NodeId, image: Digest) -> bool {
-        let permissions = self.permissions.lock().unwrap_or_else(PoisonError::into_inner);
+        let permissions = self.permissions.lock();
         let since = permissions.get(&(node, image));
         since.is_some_and(|since| since.elapsed() < PERMISSION_MAX)
     }
@@ -383,7 +384,7 @@ mod tests {
         let request = layer_request(node, image, missing.diff_id);
         let mut chunks = service.get_layer(request).await.unwrap().into_inner();
         // The permission for the start of the download expires.
-        permissions.permissions.lock().unwrap().clear();
+        permissions.permissions.lock().clear();
         for _ in 0..3 {
             let first = chunks.next().await.unwrap().unwrap();
             assert!(first.chunk.is_empty(), "the layer has not arrived here");

@@ -99,7 +99,7 @@ async fn copies_reach_the_mounts_of_new_containers() {
             assert!(remote.join("copy").exists());
         }
         let count = |method: &str| {
-            let requests = requests.lock().unwrap();
+            let requests = requests.lock();
             requests.iter().filter(|path| path.ends_with(method)).count()
         };
         until("the last unmount", async || count(".Mount") == count(".Unmount")).await;

@@ -1,8 +1,9 @@
 //! The activity of a client's connection, and its time limits.
 
-use crate::lock::lock;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
@@ -64,7 +65,7 @@ impl Client {
     }
 
     pub(crate) fn open_request(self: &Arc<Self>, is_http2: bool) -> OpenRequest {
-        let mut activity = lock(&self.activity);
+        let mut activity = self.activity.lock();
         activity.requests += 1;
         activity.is_in_step = false;
         activity.is_http2 = is_http2;
@@ -73,7 +74,7 @@ impl Client {
 
     /// `None` while it has requests.
     pub(crate) fn idle_since(&self) -> Option<Instant> {
-        let activity = lock(&self.activity);
+        let activity = self.activity.lock();
         (activity.requests == 0).then_some(activity.since)
     }
 
@@ -135,7 +136,7 @@ impl Activity {
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let mut activity = lock(&self.0.activity);
+        let mut activity = self.0.activity.lock();
         activity.requests -= 1;
         activity.since = Instant::now();
     }
@@ -149,7 +150,7 @@ mod tests {
     fn only_waiting_connections_expire() {
         let client = Arc::new(Client::new(Instant::now()));
         let after = |seconds| {
-            let activity = lock(&client.activity);
+            let activity = client.activity.lock();
             activity.verdict(activity.since + Duration::from_secs(seconds), false, false)
         };
         assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
@@ -157,15 +158,15 @@ mod tests {
         assert_eq!(after(9999), Verdict::Keep);
         drop(request);
         assert_eq!([119, 120].map(after), [Verdict::Keep, Verdict::Close]);
-        lock(&client.activity).note_read(Instant::now());
+        client.activity.lock().note_read(Instant::now());
         assert_eq!(after(10), Verdict::Close);
         drop(client.open_request(true));
         assert_eq!([120, 130].map(after), [Verdict::GoAway, Verdict::Close]);
 
         let _request = client.open_request(false);
-        assert!(!lock(&client.activity).hides_end(Instant::now()));
-        lock(&client.activity).is_last_request = true;
-        assert!(lock(&client.activity).hides_end(Instant::now()));
+        assert!(!client.activity.lock().hides_end(Instant::now()));
+        client.activity.lock().is_last_request = true;
+        assert!(client.activity.lock().hides_end(Instant::now()));
         assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
     }
 }

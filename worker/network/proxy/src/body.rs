@@ -3,7 +3,6 @@
 use crate::activity::OpenRequest;
 use crate::counters::Counters;
 use crate::link::Link;
-use crate::lock::lock;
 use crate::login::Login;
 use crate::task::{Load, Task};
 use crate::upload::{Progress, Stage};
@@ -66,7 +65,7 @@ impl Body for Download {
         let frame = Pin::new(&mut source.body).poll_frame(cx);
         let is_upload_broken = || {
             let upload = source.upload.as_ref();
-            upload.is_some_and(|upload| lock(upload).0 == Stage::Broken)
+            upload.is_some_and(|upload| upload.lock().0 == Stage::Broken)
         };
         let has_failed = match &frame {
             Poll::Ready(Some(Ok(frame))) => frame.trailers_ref().is_some_and(is_grpc_error),
@@ -104,7 +103,7 @@ impl Drop for Download {
         }
         if let Some(source) = self.source.take()
             && (self.has_ended || source.body.is_end_stream())
-            && source.upload.is_none_or(|upload| lock(&upload).0 == Stage::Complete)
+            && source.upload.is_none_or(|upload| upload.lock().0 == Stage::Complete)
             && !source.link.is_closed()
         {
             match source.login {

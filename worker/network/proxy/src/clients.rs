@@ -1,10 +1,11 @@
 //! All connections of clients, and the limit on their number.
 
 use crate::activity::{Client, Verdict};
-use crate::lock::lock;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Least time between two searches for idle connections, so that a flood does not pay one each.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,12 +37,12 @@ impl Clients {
     }
 
     pub(crate) fn count(&self) -> usize {
-        lock(&self.list).open.len()
+        self.list.lock().open.len()
     }
 
     /// At the limit, closes the longest idle connection. `None` if all are busy.
     pub(crate) fn admit(&self, now: Instant) -> Option<Admission<'_>> {
-        let mut list = lock(&self.list);
+        let mut list = self.list.lock();
         if list.open.len() >= self.count_max {
             list.remove_longest_idle(now)?.close();
         }
@@ -54,9 +55,9 @@ impl Clients {
 
     /// Enforces the time limits. One pass over all costs less than a timer for each request.
     pub(crate) fn sweep(&self, now: Instant, is_retired: bool, is_stale: bool) {
-        let clients: Vec<_> = lock(&self.list).open.values().cloned().collect();
+        let clients: Vec<_> = self.list.lock().open.values().cloned().collect();
         for client in clients {
-            let verdict = lock(&client.activity).verdict(now, is_retired, is_stale);
+            let verdict = client.activity.lock().verdict(now, is_retired, is_stale);
             match verdict {
                 Verdict::Keep => {}
                 Verdict::GoAway => client.go_away.notify_one(),
@@ -87,7 +88,7 @@ impl List {
 
 impl Drop for Admission<'_> {
     fn drop(&mut self) {
-        lock(&self.clients.list).open.remove(&self.id);
+        self.clients.list.lock().open.remove(&self.id);
     }
 }
 
@@ -105,7 +106,7 @@ mod tests {
         old.client.abort.set(tasks.spawn(std::future::pending())).unwrap();
         let _request = busy.client.open_request(false);
         let new = admit(3).unwrap();
-        assert!(!lock(&clients.list).open.contains_key(&old.id));
+        assert!(!clients.list.lock().open.contains_key(&old.id));
         assert!(tasks.join_next().await.unwrap().is_err());
         let _requests = [&young, &new].map(|open| open.client.open_request(false));
         assert!(admit(4).is_none());

@@ -3,7 +3,6 @@
 use crate::answer::{Peer, answer};
 use crate::clients::Admission;
 use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
-use crate::lock::lock;
 use crate::state::State;
 use crate::{headers, preamble};
 use http::{Request, Version};
@@ -95,11 +94,11 @@ async fn serve(
         begin(stream, address, tls).await?
     };
     let client = Arc::clone(&admission.client);
-    lock(&client.activity).begin_step(Instant::now());
+    client.activity.lock().begin_step(Instant::now());
     let service = service_fn(|request: Request<_>| {
         let open = client.open_request(request.version() == Version::HTTP_2);
         if request.version() == Version::HTTP_10 || headers::closes_connection(request.headers()) {
-            lock(&client.activity).is_last_request = true;
+            client.activity.lock().is_last_request = true;
         }
         // hyper and tokio would move the large future several times.
         Box::pin(answer(state, &peer, request, open))
@@ -140,7 +139,7 @@ async fn begin(
 impl Watched {
     fn set_blocked(&mut self, is_blocked: bool) {
         if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
-            lock(&self.admission.client.activity).is_blocked = is_blocked;
+            self.admission.client.activity.lock().is_blocked = is_blocked;
         }
     }
 }
@@ -153,7 +152,7 @@ impl AsyncRead for Watched {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let result = ready!(self.stream.as_mut().poll_read(cx, buffer));
-        let mut activity = lock(&self.admission.client.activity);
+        let mut activity = self.admission.client.activity.lock();
         if result.is_ok() && buffer.filled().len() == before && activity.hides_end(Instant::now()) {
             // hyper would drop the request. The response or the next sweep ends the connection.
             return Poll::Pending;
@@ -180,7 +179,7 @@ impl AsyncWrite for Watched {
         let result = self.stream.as_mut().poll_write_vectored(cx, slices);
         self.set_blocked(result.is_pending());
         if let Poll::Ready(Ok(bytes)) = result {
-            lock(&self.admission.client.activity).note_write(bytes, Instant::now());
+            self.admission.client.activity.lock().note_write(bytes, Instant::now());
         }
         result
     }
@@ -205,7 +204,7 @@ impl AsyncWrite for Watched {
                 return Poll::Ready(Ok(()));
             }
             self.is_lingering = true;
-            lock(&self.admission.client.activity).begin_step(Instant::now());
+            self.admission.client.activity.lock().begin_step(Instant::now());
         }
         let mut bytes = [0; 4096];
         loop {

@@ -3,7 +3,6 @@
 use crate::body::{Download, Source};
 use crate::headers;
 use crate::link::{Link, SILENCE_MAX};
-use crate::lock::lock;
 use crate::login::Login;
 use crate::refusal::Refusal;
 use crate::state::State;
@@ -160,7 +159,7 @@ impl Outgoing {
             self.body = Some(unsent.into_body());
         }
         Err(match error.into_error() {
-            _ if upload.is_some_and(|upload| lock(upload).0 == Stage::Broken) => {
+            _ if upload.is_some_and(|upload| upload.lock().0 == Stage::Broken) => {
                 Failure::Refused(Refusal::Body)
             }
             error if error.is_parse() => Failure::Invalid(Some(error)),
@@ -223,7 +222,7 @@ async fn patience(task: &Task, route: &Route, has_alternative: bool) {
 async fn expire(sent: Instant, upload: Option<&Progress>, timeout: Option<Duration>) -> Refusal {
     let timeout = timeout.unwrap_or(Duration::MAX);
     loop {
-        let (stage, since) = upload.map_or((Stage::Complete, sent), |upload| *lock(upload));
+        let (stage, since) = upload.map_or((Stage::Complete, sent), |upload| *upload.lock());
         let (limit, refusal) = match stage {
             Stage::AwaitsClient => (UPLOAD_PAUSE_MAX, Refusal::SlowUpload),
             Stage::AwaitsTask => (UPLOAD_PAUSE_MAX, Refusal::Timeout),

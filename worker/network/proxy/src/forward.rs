@@ -4,7 +4,6 @@ use crate::body::{Download, Tally};
 use crate::counters::Counters;
 use crate::exchange::{Failure, Outgoing};
 use crate::headers::SHADOW;
-use crate::lock::lock;
 use crate::refusal::Refusal;
 use crate::routes::Route;
 use crate::state::State;
@@ -46,7 +45,7 @@ pub(crate) struct Forward {
 impl Drop for Forward {
     /// If the client leaves, hyper drops the request. That is an error of the task, unless it was the client's turn.
     fn drop(&mut self) {
-        let stage = self.upload.as_ref().map(|upload| lock(upload).0);
+        let stage = self.upload.as_ref().map(|upload| upload.lock().0);
         if let Some(is_candidate) = self.awaited
             && !matches!(stage, Some(Stage::AwaitsClient | Stage::Broken))
             && let Some(counters) = self.counters(is_candidate)

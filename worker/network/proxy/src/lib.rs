@@ -17,7 +17,6 @@ mod forward;
 mod hash;
 pub mod headers;
 mod link;
-mod lock;
 mod login;
 mod preamble;
 mod privileges;

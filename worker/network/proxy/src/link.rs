@@ -4,7 +4,6 @@
 //! streams cannot disturb others, and a task's limit on streams does not matter.
 
 use crate::headers;
-use crate::lock::lock;
 use crate::upload::Upload;
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -15,9 +14,11 @@ use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::{Ipv4Addr, Shutdown};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::either::Either;
@@ -142,14 +143,14 @@ impl Link {
     pub(crate) fn set_impatient(&self, is_impatient: bool) {
         let limit = is_impatient.then_some(SILENCE_MAX);
         // Gossip and the route's timeout remain.
-        let _ = SockRef::from(&*lock(&self.socket.stream)).set_tcp_user_timeout(limit);
+        let _ = SockRef::from(&*self.socket.stream.lock()).set_tcp_user_timeout(limit);
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
         // With HTTP/2, hyper has async tasks of its own, which end with the socket. It may be closed.
-        let _ = SockRef::from(&*lock(&self.socket.stream)).shutdown(Shutdown::Both);
+        let _ = SockRef::from(&*self.socket.stream.lock()).shutdown(Shutdown::Both);
     }
 }
 
@@ -166,7 +167,7 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let result = ready!(Pin::new(&mut *lock(&self.stream)).poll_read(cx, buffer));
+        let result = ready!(Pin::new(&mut *self.stream.lock()).poll_read(cx, buffer));
         self.is_read = buffer.filled().len() == before;
         if self.is_read && self.is_refused {
             // The write that has failed can now report it.
@@ -192,7 +193,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let result = ready!(Pin::new(&mut *lock(&self.stream)).poll_write_vectored(cx, slices));
+        let result = ready!(Pin::new(&mut *self.stream.lock()).poll_write_vectored(cx, slices));
         self.is_refused = result.as_ref().is_err_and(|error| {
             matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
         });
@@ -211,6 +212,6 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *lock(&self.stream)).poll_shutdown(cx)
+        Pin::new(&mut *self.stream.lock()).poll_shutdown(cx)
     }
 }

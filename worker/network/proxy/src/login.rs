@@ -4,11 +4,12 @@
 //! task therefore never enters the pool. It stays with the connection of the client, and ends with it.
 
 use crate::link::Link;
-use crate::lock::lock;
 use crate::task::Task;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Most connections that one connection of a client keeps. It needs one for each service.
 const KEPT_MAX: usize = 8;
@@ -40,7 +41,7 @@ impl Logins {
         is_of_service: impl Fn(&Arc<Task>) -> bool,
     ) -> Option<Box<Login>> {
         let visitor = headers.get(crate::headers::FORWARDED_FOR);
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let is_own = |kept: &Kept| kept.visitor.as_ref() == visitor && is_of_service(&kept.task);
         let kept = all.iter().position(is_own).map(|index| all.remove(index));
         let logs_in = headers.get_all(AUTHORIZATION).iter().any(is_of_connection);
@@ -52,7 +53,7 @@ impl Logins {
 impl Login {
     /// Keeps a connection for the next request of the client.
     pub(crate) fn keep(self, task: Arc<Task>, link: Link) {
-        let mut all = lock(&self.logins.0);
+        let mut all = self.logins.0.lock();
         if all.len() == KEPT_MAX {
             all.remove(0);
         }

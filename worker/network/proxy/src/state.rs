@@ -1,15 +1,15 @@
 //! The state that all threads of the process share.
 
 use crate::clients::Clients;
-use crate::lock::lock;
 use crate::routes::Routes;
 use crate::tls::Keyring;
 use arc_swap::ArcSwap;
 use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
 use std::fmt;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
@@ -61,7 +61,7 @@ impl State {
 
     /// Keeps an error for the daemon, which escapes and logs it.
     pub(crate) fn warn(&self, text: fmt::Arguments<'_>) {
-        let mut warnings = lock(&self.warnings);
+        let mut warnings = self.warnings.lock();
         let now = Instant::now();
         if warnings.period_end < Some(now) {
             warnings.period_end = Some(now + WARNING_PERIOD);
@@ -75,7 +75,7 @@ impl State {
     }
 
     pub(crate) fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut lock(&self.warnings).texts)
+        std::mem::take(&mut self.warnings.lock().texts)
     }
 }
 

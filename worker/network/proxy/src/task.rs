@@ -2,12 +2,13 @@
 
 use crate::hash::hash;
 use crate::link::Link;
-use crate::lock::lock;
 use proxy_client::{Backend, Route};
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Most idle connections to a task.
@@ -60,7 +61,7 @@ impl Task {
 
     pub(crate) fn set_lost(&self, is_lost: bool) {
         if !self.is_lost.swap(is_lost, Relaxed) && is_lost {
-            lock(&self.idle).iter_mut().for_each(Vec::clear);
+            self.idle.lock().iter_mut().for_each(Vec::clear);
             self.loss.notify_waiters();
         }
     }
@@ -75,17 +76,17 @@ impl Task {
     }
 
     pub(crate) fn is_removed(&self) -> bool {
-        lock(&self.idle).is_none()
+        self.idle.lock().is_none()
     }
 
     /// Closes its idle connections, and the others when their requests end.
     pub(crate) fn remove(&self) {
-        *lock(&self.idle) = None;
+        *self.idle.lock() = None;
     }
 
     /// The connection for a route that was used last, if it has been idle for less than `age_max`.
     pub(crate) fn take_idle(&self, route: &Route, age_max: Duration, now: Instant) -> Option<Link> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let idle = idle.as_mut()?;
         let index = idle.iter().rposition(|(link, _)| link.is_ready_for(route))?;
         (now - idle[index].1 < age_max).then(|| idle.remove(index).0)
@@ -93,7 +94,7 @@ impl Task {
 
     pub(crate) fn sweep(&self, now: Instant) {
         self.silent_sweeps.update(Relaxed, Relaxed, |left| left.saturating_sub(1));
-        if let Some(idle) = &mut *lock(&self.idle) {
+        if let Some(idle) = &mut *self.idle.lock() {
             idle.retain(|(link, since)| !link.is_closed() && now - *since < IDLE_TIMEOUT);
         }
     }
@@ -111,7 +112,7 @@ impl Load {
 
     /// Ends the request, and keeps its connection for another one.
     pub(crate) fn finish(self, link: Link) {
-        if let Some(idle) = &mut *lock(&self.0.idle)
+        if let Some(idle) = &mut *self.0.idle.lock()
             && idle.len() < IDLE_MAX
         {
             idle.push((link, Instant::now()));

@@ -1,15 +1,16 @@
 //! The body of a request, which passes frame by frame.
 
 use crate::headers;
-use crate::lock::lock;
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use http::{Request, StatusCode, Version};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Time after which the body follows although the task has not answered `Expect`. curl and Go wait as long.
@@ -84,7 +85,7 @@ impl Body for Upload {
             return Poll::Ready(None);
         };
         let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
-            lock(progress).0 = Stage::AwaitsClient;
+            progress.lock().0 = Stage::AwaitsClient;
             return Poll::Pending;
         };
         let (stage, frame) = match frame {
@@ -102,7 +103,7 @@ impl Body for Upload {
             None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
             None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::Body))),
         };
-        *lock(progress) = (stage, Instant::now());
+        *progress.lock() = (stage, Instant::now());
         Poll::Ready(frame)
     }
 

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use background::TaskGroup;
 use datapath_client::resolv_conf::ResolvConf;
 use datapath_client::{Datapath, NetworkRecords, RecordSet, SandboxView, TaskRecord};
 use network::{NAMES_PORT, Sandbox};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot, watch};
 use types::container_spec::DnsConfig;
 use types::endpoint_table::{EndpointTable, ServiceEndpoint, TaskEndpoint};
+use types::id::short_id;
 use types::network::EndpointMode;
 use types::{Network, NetworkId, TaskId};
 
@@ -161,7 +163,7 @@ impl Discovery {
 
     fn configured(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.configured.lock().unwrap_or_else(PoisonError::into_inner)
+        self.configured.lock()
     }
 
     /// Removes containers that only a previous daemon had configured.
@@ -306,7 +308,7 @@ fn service_set(network: NetworkId, service: &ServiceEndpoint) -> RecordSet {
 fn task_record(network: NetworkId, task: &TaskEndpoint) -> Option<TaskRecord> {
     let attachment = task.attachments.iter().find(|one| one.network == network)?;
     let full = format!("{}.{}", task.name, task.task);
-    let mut names = vec![full, task.name.clone(), task.task.as_str()[..12].to_owned()];
+    let mut names = vec![full, task.name.clone(), short_id(task.task.as_str()).to_owned()];
     names.push(match task.hostname.as_str() {
         "" => oci::Digest::of_task(task.task).short(),
         hostname => hostname.to_owned(),

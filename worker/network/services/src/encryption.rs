@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::TaskGroup;
 use datapath_client::Datapath;
 use network::NetworkHandle;
 use network::wireguard::{self, Wireguard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tunnel::{DesiredTunnels, PrivateKey};
 use types::Timestamp;
@@ -135,9 +136,9 @@ impl Encryption {
         self.left.send_modify(|count| *count += 1);
     }
 
-    fn lock_described(&self) -> std::sync::MutexGuard<'_, PublicKeys> {
+    fn lock_described(&self) -> parking_lot::MutexGuard<'_, PublicKeys> {
         // No code panics while it holds the lock, and each change is atomic.
-        self.described.lock().unwrap_or_else(PoisonError::into_inner)
+        self.described.lock()
     }
 }
 

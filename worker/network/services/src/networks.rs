@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use background::TaskGroup;
 use datapath_client::{Datapath, ProgramSource};
@@ -17,6 +17,7 @@ use network::{
     AttachmentChange, DEFAULT_BRIDGE, FirewallIntegration, Interface, NetworkHandle, NetworkInputs,
     NetworkRequest, Sandbox,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use types::certificate::RouteKeys;
 use types::container_spec::DnsConfig;
@@ -143,7 +144,7 @@ impl Networks {
             let handle = network.clone();
             let known = Arc::clone(&known);
             let on_change = move |lost| {
-                let mut known = lock(&known);
+                let mut known = known.lock();
                 known.lost = lost;
                 known.apply(&handle);
             };
@@ -338,7 +339,7 @@ impl Networks {
     }
 
     fn known(&self) -> MutexGuard<'_, ReceivedState> {
-        lock(&self.known)
+        self.known.lock()
     }
 }
 
@@ -534,11 +535,6 @@ impl ReceivedState {
             .map(|subnet| subnet.vni)
             .collect()
     }
-}
-
-fn lock(known: &Mutex<ReceivedState>) -> MutexGuard<'_, ReceivedState> {
-    // No code panics while it holds the lock, and each change is atomic.
-    known.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Attachments of a task, including the default bridge if requested by name.

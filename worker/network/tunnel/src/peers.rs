@@ -6,12 +6,13 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::x25519;
+use parking_lot::{Mutex, MutexGuard};
 use zeroize::Zeroizing;
 
 /// Handshakes per second that are answered without a cookie (WireGuard section 5.3).
@@ -126,7 +127,7 @@ impl Link {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Tunn> {
-        self.tunn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tunn.lock()
     }
 
     pub(crate) fn is_established(&self) -> bool {

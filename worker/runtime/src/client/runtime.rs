@@ -31,7 +31,9 @@ use std::os::unix::net::UnixStream as BlockingUnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Longest container ID, which names a directory and a cgroup.
 const ID_BYTES_MAX: usize = 64;

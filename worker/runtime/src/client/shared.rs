@@ -9,7 +9,9 @@ use crate::state::CGROUP_FILE;
 use crate::user_namespace::IdRange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// State of the runtime, which all containers use.
 #[derive(Debug)]
@@ -40,7 +42,7 @@ impl Shared {
     pub(super) fn note_parent(&self, parent: String) {
         // The set is complete after each change.
         let parents = self.other_parents.lock();
-        parents.unwrap_or_else(PoisonError::into_inner).insert(parent);
+        parents.insert(parent);
     }
 
     /// Reads a value for each container, by ID, from the parent cgroups of all of them.
@@ -49,7 +51,7 @@ impl Shared {
         read: impl Fn(&str) -> Result<BTreeMap<String, T>>,
     ) -> Result<BTreeMap<String, T>> {
         let mut all = read(&self.cgroup_parent)?;
-        let others = self.other_parents.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let others = self.other_parents.lock().clone();
         for parent in others {
             let found = read(&parent)?.into_iter();
             // Other programs can have cgroups there.

@@ -4,13 +4,11 @@ use std::collections::HashMap;
 
 use crate::spec::{Namespace, RuntimeSpec};
 use crate::state::ShimConfig;
+use types::id::short_id;
 use zeroize::Zeroizing;
 
 /// Docker's default search path.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-
-/// Length of the default hostname, the start of the container ID as in Docker.
-const HOSTNAME_ID_BYTES: usize = 12;
 
 /// Hostname of a container: the given one, else the host's if it shares its network or its name, else
 /// the start of its ID.
@@ -25,7 +23,7 @@ pub(crate) fn hostname(config: &ShimConfig) -> String {
         "" => config.id.as_str(),
         id => id,
     };
-    id.chars().take(HOSTNAME_ID_BYTES).collect()
+    short_id(id).to_owned()
 }
 
 /// Adds missing `PATH`, `HOSTNAME` and `HOME` variables, and `TERM` with a terminal. Later duplicates take precedence.

@@ -1,7 +1,8 @@
 //! The client of a build at the other end of a connection.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use proto::builds as wire;
 use proto::builds::build_request::Request as Part;
 use proto::builds::build_response::Response;
@@ -67,7 +68,7 @@ impl RemoteClient {
 
     fn waiting(&self) -> MutexGuard<'_, Option<(Waiting, OwnedMutexGuard<()>)>> {
         // Each change is a single assignment.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     /// The end of the connection ends the build.

@@ -1,8 +1,9 @@
 //! Shells of failed steps that wait for their client, which connects with a request of its own.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use runtime::ExecProcess;
 use tokio::sync::oneshot;
 use types::id::{OsRandom, RandomSource as _};
@@ -26,7 +27,7 @@ impl Drop for Offer<'_> {
 impl Shells {
     fn waiting(&self) -> MutexGuard<'_, BTreeMap<String, Shell>> {
         // Each change is a single call.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Announces the key of a shell, and waits until it has been used.

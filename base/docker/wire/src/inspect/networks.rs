@@ -1,6 +1,7 @@
 //! The networks in the description of a container, as they were requested.
 
 use serde_json::Value;
+use types::id::SHORT_ID_LEN;
 use types::local::{LocalSpec, NetworkMode};
 use types::network::predefined;
 
@@ -8,8 +9,6 @@ use super::ContainerDocument;
 use crate::some;
 
 const MODE: &str = "NetworkMode";
-/// Number of digits of a short container ID.
-const SHORT_ID_DIGITS: usize = 12;
 
 /// Records the network mode of a new container, which its description keeps when its networks change.
 pub fn keep_network_mode(spec: &mut LocalSpec) {
@@ -84,7 +83,7 @@ impl ContainerDocument {
     /// Adds the names that the container has on its networks since its first start, and on those that were
     /// `added` while it did not run.
     pub fn add_dns_names(&mut self, added: &[String]) {
-        let short_id = self.id.get(..SHORT_ID_DIGITS).unwrap_or_default();
+        let short_id = self.id.get(..SHORT_ID_LEN).unwrap_or_default();
         for (network, settings) in &mut self.network_settings.networks {
             let has_names = !settings.network_id.is_empty() || added.contains(network);
             if !has_names || predefined::id(network).is_some() {

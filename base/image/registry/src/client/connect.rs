@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
@@ -135,7 +135,7 @@ impl Connector {
             PlainHttp::Allowed => true,
         };
         let mut tls_failure = None;
-        if to.https && !(may_be_plain && self.plain().contains(to)) {
+        if to.https && !(may_be_plain && self.plain.lock().contains(to)) {
             let result = self.connect_tls(&route, to, &rules.tls, is_loopback).await;
             match result {
                 // A server with plain HTTP on the default port does not listen on port 443.
@@ -162,18 +162,14 @@ impl Connector {
             Err(failure) => return Err(tls_failure.unwrap_or(failure)),
         };
         if to.https {
-            self.plain().insert(to.clone());
+            self.plain.lock().insert(to.clone());
         }
         Ok(Connected { stream, origin, zone, forwarder })
     }
 
     /// Forgets that a registry uses plain HTTP, because a request failed.
     pub(crate) fn forget_plain(&self, origin: &Origin) {
-        self.plain().remove(origin);
-    }
-
-    fn plain(&self) -> std::sync::MutexGuard<'_, HashSet<Origin>> {
-        self.plain.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plain.lock().remove(origin);
     }
 
     /// Resolves the name, unless a proxy does, and checks the zone.

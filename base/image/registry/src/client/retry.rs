@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use failure::Backoff;
 use http::header::{DATE, HeaderMap, RETRY_AFTER};
 use http::{HeaderName, StatusCode};
+use parking_lot::Mutex;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::time::{Instant, sleep};
@@ -40,7 +41,7 @@ impl<K: Clone + Eq + Hash> Pauses<K> {
     /// Extends the pause of a server. Returns whether it had none.
     pub(crate) fn set(&self, server: &K, duration: Duration) -> bool {
         let now = Instant::now();
-        let mut pauses = self.lock();
+        let mut pauses = self.0.lock();
         pauses.retain(|_, (until, _)| *until > now);
         let is_new = !pauses.contains_key(server);
         let (until, _) = pauses.entry(server.clone()).or_insert((now, String::new()));
@@ -50,21 +51,17 @@ impl<K: Clone + Eq + Hash> Pauses<K> {
 
     /// Adds the reason to the pause of a server.
     pub(crate) fn explain(&self, server: &K, reason: &str) {
-        if let Some((_, known)) = self.lock().get_mut(server) {
+        if let Some((_, known)) = self.0.lock().get_mut(server) {
             reason.clone_into(known);
         }
     }
 
     /// The rest of the pause of a server, and the reason.
     pub(crate) fn rest(&self, server: &K) -> Option<(Duration, String)> {
-        let pauses = self.lock();
+        let pauses = self.0.lock();
         let (until, reason) = pauses.get(server)?;
         let rest = until.saturating_duration_since(Instant::now());
         (!rest.is_zero()).then(|| (rest, reason.clone()))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<K, (Instant, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

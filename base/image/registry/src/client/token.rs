@@ -1,7 +1,7 @@
 //! Authorization of requests: tokens are fetched once, shared, and renewed before they expire.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -9,6 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Method, StatusCode};
 use oci::Digest;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -94,12 +95,12 @@ pub(crate) struct Tokens {
 impl Tokens {
     /// The last challenge for similar requests. With it, requests have a token from the start.
     pub(crate) fn challenge(&self, host: &Host, access: &Access) -> Option<Challenged> {
-        let challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
+        let challenges = self.challenges.lock();
         challenges.get(&challenge_key(host, access)).cloned()
     }
 
     pub(crate) fn remember(&self, host: &Host, access: &Access, challenged: Challenged) {
-        let mut challenges = self.challenges.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut challenges = self.challenges.lock();
         if challenges.len() >= ENTRIES_MAX {
             challenges.clear();
         }
@@ -148,7 +149,7 @@ impl Tokens {
     }
 
     fn entry(&self, key: Key) -> Arc<tokio::sync::Mutex<Option<Token>>> {
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.tokens.lock();
         if tokens.len() >= ENTRIES_MAX {
             // Other owners are requests that wait for the token.
             tokens.retain(|_, token| Arc::strong_count(token) > 1);

@@ -3,7 +3,7 @@
 //! Each connection has a task that ends when the connection closes, or with the transport.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use oci::Digest;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -177,7 +178,7 @@ impl Transport {
         builder.max_header_size(HEADERS_LEN_MAX);
         let io = TokioIo::new(connected.stream);
         let (sender, connection) = builder.handshake(io).await?;
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(async move {
             // The request that uses the connection receives the error too.
@@ -272,7 +273,7 @@ impl Transport {
         /// A connection is ready as soon as its task has seen the end of the previous response.
         const READY_TIMEOUT: Duration = Duration::from_secs(1);
         loop {
-            let mut connection = self.idle().get_mut(key)?.pop()?;
+            let mut connection = self.idle.lock().get_mut(key)?.pop()?;
             let is_fresh = connection.idle_since.elapsed() < IDLE_TIME_MAX;
             if is_fresh && let Ok(Ok(())) = timeout(READY_TIMEOUT, connection.sender.ready()).await
             {
@@ -283,7 +284,7 @@ impl Transport {
 
     fn keep(&self, key: PoolKey, mut connection: Connection) {
         connection.idle_since = Instant::now();
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         idle.retain(|_, connections| {
             connections.retain(|c| c.idle_since.elapsed() < IDLE_TIME_MAX && !c.sender.is_closed());
             !connections.is_empty()
@@ -292,10 +293,6 @@ impl Transport {
         if connections.len() < IDLE_MAX {
             connections.push(connection);
         }
-    }
-
-    fn idle(&self) -> std::sync::MutexGuard<'_, HashMap<PoolKey, Vec<Connection>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::*;
 
@@ -20,7 +21,7 @@ fn password(username: &str, password: &str) -> Credentials {
 static RUNS_PROGRAMS: Mutex<()> = Mutex::new(());
 
 fn run_alone() -> MutexGuard<'static, ()> {
-    RUNS_PROGRAMS.lock().unwrap_or_else(PoisonError::into_inner)
+    RUNS_PROGRAMS.lock()
 }
 
 fn install_helper(config: &mut DockerConfig, dir: &Path, name: &str, script: &str) {

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use types::{ClientId, NodeId, NodeRole};
 
@@ -54,7 +54,7 @@ impl Rates {
                 None => return true,
             },
         };
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if buckets.len() >= PEERS_MAX && !buckets.contains_key(&key) {
             buckets.retain(|_, bucket| !bucket.is_full(now));
             if buckets.len() >= PEERS_MAX {
@@ -124,6 +124,6 @@ mod tests {
         assert!(!rates.allow(&peer(PEERS_MAX), now));
         let later = now + std::time::Duration::from_secs(60);
         assert!(rates.allow(&peer(PEERS_MAX), later));
-        assert_eq!(rates.buckets.lock().unwrap().len(), 1);
+        assert_eq!(rates.buckets.lock().len(), 1);
     }
 }

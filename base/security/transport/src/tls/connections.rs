@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use identity::PeerCertificate;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use types::{ClientId, NodeId, NodeRole, Timestamp};
 
@@ -119,7 +120,7 @@ impl Drop for ConnectionGuard {
 }
 
 fn lock(open: &Mutex<OpenConnections>) -> MutexGuard<'_, OpenConnections> {
-    open.lock().unwrap_or_else(PoisonError::into_inner)
+    open.lock()
 }
 
 impl Connections {

@@ -2,10 +2,11 @@
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use identity::{Identity, PeerCertificate, PrivateKey, RootBundle, RootCa, Subject};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -95,7 +96,7 @@ impl Running {
         let removed = Arc::<Mutex<HashSet<NodeId>>>::default();
         let revoked = Arc::clone(&removed);
         let registry: Registry = Arc::new(move |peer| match peer {
-            PeerCertificate::Node(node) if revoked.lock().unwrap().contains(&node.node_id) => {
+            PeerCertificate::Node(node) if revoked.lock().contains(&node.node_id) => {
                 CertificateStatus::Removed
             }
             PeerCertificate::Node(_) | PeerCertificate::Client(_) => CertificateStatus::Good,
@@ -115,7 +116,7 @@ impl Running {
     }
 
     pub(crate) fn remove_node(&self, number: u128) {
-        self.removed.lock().unwrap().insert(NodeId::from_number(number));
+        self.removed.lock().insert(NodeId::from_number(number));
     }
 
     /// Stops accepting connections, closes the open ones gracefully, and waits for the server to

@@ -20,7 +20,7 @@ impl Lagging {
         if self.is_partitioned.load(Ordering::Relaxed) {
             return Err(ProposeError::NoLeader);
         }
-        let missed = std::mem::take(&mut *self.missed.lock().unwrap());
+        let missed = std::mem::take(&mut *self.missed.lock());
         if !missed.is_empty() {
             self.inner.propose(missed).await?;
         }

@@ -1,11 +1,12 @@
 //! Errors and crashes at each request to the resources of a container.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use executor::{Content, Contents, Data, Error, Executor as _, NodeNetworks as _};
 use image::ImportChanges;
 use machine::{Machine, drive, lines, sh, texts, with};
+use parking_lot::Mutex;
 use runtime::Container;
 use test_machine::{busybox, until};
 use tokio::sync::Notify;
@@ -56,7 +57,7 @@ impl Observed {
         request: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
         let number = {
-            let mut seen = self.requests.seen.lock().unwrap();
+            let mut seen = self.requests.seen.lock();
             seen.push((name, self.place));
             seen.len() - 1
         };
@@ -178,7 +179,7 @@ impl Node {
             "/VolumeDriver.Unmount" => mounts.saturating_sub(1),
             _ => mounts,
         };
-        let is_unmounted = async || self.plugin.lock().unwrap().iter().fold(0, count) == 0;
+        let is_unmounted = async || self.plugin.lock().iter().fold(0, count) == 0;
         until("the plugin to unmount", is_unmounted).await;
     }
 }
@@ -239,7 +240,7 @@ async fn errors_release_everything_in_reverse_order() {
         let task = task(1 + number as u128);
         let (inner, requests) = node.observed(&task, Fault::Error(number));
         let made = inner.make().await;
-        let seen = requests.seen.lock().unwrap().clone();
+        let seen = requests.seen.lock().clone();
         if made.is_ok() {
             let acquired = (0..RESOURCES.len()).map(|place| ("acquire", place));
             assert!(seen.into_iter().eq(acquired.chain(backward("connect"))));
@@ -274,7 +275,7 @@ async fn next_daemon_continues_after_a_crash_at_each_request() {
             () = live(&inner) => break,
             () = requests.has_crashed.notified() => {}
         }
-        let seen = requests.seen.lock().unwrap().clone();
+        let seen = requests.seen.lock().clone();
         let what = format!("{number}: {:?}", seen[number]);
         drop(inner);
         node.restart();

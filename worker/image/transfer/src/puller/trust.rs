@@ -2,7 +2,6 @@
 //! node or the registry, and is then stored with the image.
 
 use std::net::IpAddr;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use background::blocking;
@@ -93,7 +92,7 @@ impl ImagePuller {
         let Err(reason) = self.verify_stored(id, &keys) else {
             return Ok(());
         };
-        let refusals = || self.shared.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let refusals = || self.shared.refusals.lock();
         // Tasks that have waited for a search share its result.
         if let Some((_, error)) = refusals().get(&image).filter(|(end, _)| *end > start) {
             return Err(error.clone());

@@ -1,8 +1,9 @@
 //! A small HTTP server whose responses a test defines.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -43,7 +44,7 @@ impl Server {
     }
 
     pub(super) fn requests(&self) -> Vec<String> {
-        self.log.lock().expect("not poisoned").clone()
+        self.log.lock().clone()
     }
 
     /// Whether any request contains the text, in any case.
@@ -76,7 +77,7 @@ async fn serve(
             let request: Vec<u8> = received.drain(..len).collect();
             let request = String::from_utf8_lossy(&request).into_owned();
             let response = respond(&request);
-            log.lock().expect("not poisoned").push(request);
+            log.lock().push(request);
             stream.write_all(response.as_bytes()).await?;
             if response.to_lowercase().contains("connection: close") {
                 return Ok(());

@@ -6,12 +6,12 @@ use network::{
     BRIDGE_NAME_OPTION, DEFAULT_BRIDGE, INTERFACE_PREFIX_OPTION, ISOLATION_OPTION, LinkName,
     MASQUERADE_OPTION, SOURCE_OPTION, is_bridge_name, is_interface_name,
 };
+use types::docker_names::MTU_OPTION;
 use types::network::NetworkDriver;
 use types::{Labels, NetworkSpec};
 
 /// Option of a bridge network: the address at which its containers publish ports by default.
 pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
-const MTU_OPTION: &str = "com.docker.network.driver.mtu";
 // Options of which only Docker's default is supported.
 const DEFAULT_OPTION: &str = "com.docker.network.bridge.default_bridge";
 const GATEWAY_V4_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv4";

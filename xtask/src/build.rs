@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 /// The packages with the programs that the demo, the tests and the benchmarks run.
@@ -32,6 +32,11 @@ pub(crate) const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 /// Cargo runs this program as the compiler for the crates of the workspace.
 pub(crate) const WRAPPER_VAR: &str = "RUSTC_WORKSPACE_WRAPPER";
 
+const CLIPPY: &str = "clippy-driver";
+
+/// The package of the benchmarks. It has no tests, and contains the whole daemon.
+const BENCHMARKS: &str = "swarm-bench";
+
 /// Erases cargo's progress bar from the current line of the terminal.
 const CLEAR_LINE: &str = "\r\x1b[K";
 
@@ -42,6 +47,13 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const PROGRAMS_SECONDS: usize = 1100;
 /// Processor time of the first build of the programs and all tests, in seconds.
 const TESTS_SECONDS: usize = 2200;
+
+/// Whether a build of the tests also checks the code of the benchmarks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Benchmarks {
+    Checked,
+    Omitted,
+}
 
 /// A program or a test that was built.
 pub(crate) struct Executable {
@@ -58,7 +70,7 @@ pub(crate) struct Executable {
 /// Builds the programs with the dev profile, which the tests use too, and returns their directory.
 pub(crate) fn programs() -> Result<PathBuf> {
     announce("the programs", PROGRAMS_SECONDS);
-    let mut build = cargo_with_progress("build");
+    let mut build = debug_build("build");
     build.arg("--bins").args(program_packages());
     directory(&executables(&mut build)?)
 }
@@ -66,41 +78,57 @@ pub(crate) fn programs() -> Result<PathBuf> {
 /// Like [`programs`], with those of a package that tests them.
 pub(crate) fn programs_with(package: &str) -> Result<PathBuf> {
     announce("the programs", PROGRAMS_SECONDS);
-    let mut build = cargo_with_progress("build");
+    let mut build = debug_build("build");
     build.args(["--bins", "-p", package]);
     directory(&executables(build.args(program_packages()))?)
 }
 
-/// Builds the programs and the tests that run on virtual machines. Uses what [`checked_tests`] has
-/// built.
+/// Builds the programs and the tests that run on virtual machines.
 pub(crate) fn vm_tests() -> Result<Vec<Executable>> {
     announce("the programs", PROGRAMS_SECONDS);
-    let mut build = cargo_with_progress("build");
-    build.args(["--workspace", "--bins", "--test", "runtime"]);
-    build.args(["--exclude", "swarm-bench"]);
-    executables(build.env(WRAPPER_VAR, "clippy-driver"))
+    let mut build = debug_build("build");
+    build.args(["--workspace", "--bins", "--test", "runtime", "--exclude", BENCHMARKS]);
+    executables(&mut build)
 }
 
 /// Builds the programs and the benchmarks with the release profile and returns their directory.
 pub(crate) fn benchmarks() -> Result<PathBuf> {
     eprintln!("Building the programs and the benchmarks with the release profile");
     let mut build = cargo_with_progress("build");
-    build.args(["--bins", "--release", "-p", "swarm-bench"]);
+    build.args(["--bins", "--release", "-p", BENCHMARKS]);
     directory(&executables(build.args(program_packages()))?)
 }
 
-/// Builds the programs and all tests with clippy as the compiler, so that dependencies are compiled
-/// once and not a second time for `cargo clippy`. Any warning is an error.
-pub(crate) fn checked_tests() -> Result<Vec<Executable>> {
+/// Builds the programs and the tests, and fails if clippy has any warning.
+pub(crate) fn checked_tests(benchmarks: Benchmarks) -> Result<Vec<Executable>> {
+    ensure!(has_clippy(), "the tests need clippy: install it with `rustup component add clippy`");
     announce("and checking the programs and the tests", TESTS_SECONDS);
-    let mut build = cargo_with_progress("build");
+    let mut build = debug_build("build");
     // `--all-targets` would compile each crate without tests a second time.
     build.args(["--workspace", "--lib", "--bins", "--tests", "--examples"]);
-    let (executables, warnings) = build_with_messages(build.env(WRAPPER_VAR, "clippy-driver"))?;
+    if benchmarks == Benchmarks::Omitted {
+        build.args(["--exclude", BENCHMARKS]);
+    }
+    let (executables, warnings) = build_with_messages(&mut build)?;
     if warnings > 0 {
         bail!("the code has {warnings} warnings: `cargo xtask fix` can repair many of them");
     }
     Ok(executables)
+}
+
+/// A cargo command that builds with the dev profile. Clippy is the compiler of the workspace's crates,
+/// so that linting them needs no second build. Cargo keeps separate files for each compiler: all debug
+/// builds must choose the same one to share their work.
+pub(crate) fn debug_build(subcommand: &str) -> Command {
+    let mut command = cargo_with_progress(subcommand);
+    if has_clippy() {
+        command.env(WRAPPER_VAR, CLIPPY);
+    }
+    command
+}
+
+fn has_clippy() -> bool {
+    Command::new(CLIPPY).arg("--version").output().is_ok_and(|output| output.status.success())
 }
 
 /// Prints what is built, and how long it takes without a previous build.

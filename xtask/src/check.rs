@@ -7,6 +7,9 @@ use anyhow::Result;
 use crate::build::{self, cargo, root, run};
 use crate::{arm, packages, tidy};
 
+/// The version of cargo-deny that `deny.toml` is written for.
+const DENY_VERSION: &str = "0.22.3";
+
 /// Checks everything that needs no build: the format, the project rules and the licenses.
 pub(crate) fn rules() -> Result<()> {
     eprintln!("Checking format, project rules and licenses");
@@ -61,10 +64,25 @@ pub(crate) fn fix() -> Result<()> {
     run(cargo("fmt").arg("--all"))
 }
 
+/// Installs cargo-deny unless it exists. Its build takes several minutes, so only `test --all` does
+/// this. After a failure, its checks are reported as skipped.
+pub(crate) fn install_deny() {
+    if succeeds(&["--version"]) {
+        return;
+    }
+    eprintln!("Installing cargo-deny");
+    let mut install = cargo("install");
+    // Outside of the workspace, whose configuration links programs statically.
+    install.current_dir("/").args(["--locked", "--debug", "cargo-deny", "--version", DENY_VERSION]);
+    if let Err(error) = run(&mut install) {
+        eprintln!("warning: {error:#}");
+    }
+}
+
 /// Checks the licenses, sources and security advisories of the dependencies.
 fn deny() -> Result<()> {
     if !succeeds(&["--version"]) {
-        eprintln!("skipped: cargo-deny is not installed (cargo install --locked cargo-deny)");
+        eprintln!("skipped: cargo-deny is not installed (`cargo xtask test --all` installs it)");
         return Ok(());
     }
     let mut deny = Command::new("cargo-deny");

@@ -56,7 +56,7 @@ impl<'a> Selection<'a> {
         for targets in self.targets.chunk_by(|a, b| a.package == b.package) {
             let package = &targets[0].package;
             eprintln!("Building the tests of {package}");
-            let mut build = build::cargo_with_progress("test");
+            let mut build = build::debug_build("test");
             build.args(["--no-run", "-p", package]);
             build.args(targets.iter().flat_map(|target| &target.selector));
             built.extend(build::executables(&mut build)?);

@@ -2,7 +2,7 @@
 //! package, it builds and runs only the tests that match.
 //!
 //! `--all` adds the virtual machines, the tests in modules named `slow`, and all repetitions of the
-//! others.
+//! others. It also installs cargo-deny, and checks the code of the benchmarks.
 
 mod jobs;
 mod results;
@@ -13,7 +13,7 @@ use anyhow::Result;
 
 use self::jobs::{Size, Tests};
 use self::results::{Obstacle, Results};
-use crate::build::{self, Executable};
+use crate::build::{self, Benchmarks, Executable};
 use crate::selection::Selection;
 use crate::{check, packages, vm};
 
@@ -70,13 +70,19 @@ fn build_and_install(selection: Option<&Selection<'_>>, size: Size) -> Result<Te
                 packages::install(packages::SLOW_TEST);
             }
         });
-        selection.map_or_else(build_all, build_selected)
+        selection.map_or_else(|| build_all(size), build_selected)
     })
 }
 
-fn build_all() -> Result<Tests> {
+fn build_all(size: Size) -> Result<Tests> {
+    if size == Size::Long {
+        check::install_deny();
+    }
     check::rules()?;
-    let built = build::checked_tests()?;
+    let built = build::checked_tests(match size {
+        Size::Short => Benchmarks::Omitted,
+        Size::Long => Benchmarks::Checked,
+    })?;
     Ok(Tests { swarm: Some(build::directory(&built)?), programs: built })
 }
 

@@ -1,7 +1,5 @@
 //! A single member: restarts, keys, corruption, a full disk, and crashes during writes.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::io::{BufRead as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -465,7 +463,7 @@ fn acknowledged_writes_survive_a_kill() {
     // Different positions in the snapshot and purge cycle.
     for (round, writes) in [37, 150, 1, 263, 90, 411, 120, 8].into_iter().enumerate() {
         let mut child = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "child_process_that_writes_until_killed", "--nocapture"])
+            .args(["--exact", "alone::child_process_that_writes_until_killed", "--nocapture"])
             .env(CHILD_DIR, dir.path())
             .stdout(std::process::Stdio::piped())
             .spawn()

@@ -1,10 +1,10 @@
 //! The same builds with the `BuildKit` of Docker's engine, on a node of a lab.
 
 use anyhow::{Context, Result};
+use harness::clients::Client;
+use harness::docker::Docker;
+use harness::dockerd;
 use harness::{Lab, LabOptions, Programs, busybox};
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
-use swarm_e2e::dockerd;
 
 use crate::build::measure;
 use crate::results::Results;

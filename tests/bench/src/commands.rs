@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use harness::docker::Docker;
+use harness::dockerd;
 use harness::{Lab, LabOptions, Node, Programs, busybox};
-use swarm_e2e::docker::Docker;
-use swarm_e2e::dockerd;
 
 use crate::docker::connection::Connection;
 use crate::docker::times;
@@ -26,7 +26,7 @@ pub(crate) fn peer(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.add_node()?;
     dockerd::start(lab.node(0), &[])?;
-    let version = swarm_e2e::docker::http::request(lab.node(0), "GET /version", "")?.json()?;
+    let version = harness::docker::http::request(lab.node(0), "GET /version", "")?.json()?;
     eprintln!("# Docker {}", version["Version"]);
     measure(lab.node(0), |name, unit, runs| results.add_peer(name, unit, runs))
 }

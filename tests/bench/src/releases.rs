@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use harness::calls::{Conversation, whoami};
 use harness::{Lab, Programs, TIMEOUT, eventually};
-use swarm_e2e::calls::{Conversation, whoami};
 
 use crate::client::Client;
 use crate::results::Results;

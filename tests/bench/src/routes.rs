@@ -5,9 +5,9 @@ pub(crate) mod load;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use harness::authority::self_signed;
+use harness::site::Site;
 use harness::{Lab, Programs, TIMEOUT};
-use swarm_e2e::authority::self_signed;
-use swarm_e2e::site::Site;
 
 use crate::results::Results;
 

@@ -10,7 +10,7 @@ fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {
     if !harness::has_namespaces()
         || !harness::has_package("nft", "nftables")
         || !harness::has_package("iptables", "iptables")
-        || !e2e::authority::Authority::is_installed()
+        || !harness::authority::Authority::is_installed()
     {
         return;
     }

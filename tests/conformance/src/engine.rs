@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use harness::clients::Client;
+use harness::docker::Docker;
+use harness::docker::http::{self, Response};
+use harness::dockerd;
 use harness::registry::{LabRegistry, Settings};
 use harness::{HostOptions, Lab, LabOptions, Node, Programs, busybox, has_program, wait_for};
 use serde_json::Value;
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
-use swarm_e2e::docker::http::{self, Response};
-use swarm_e2e::dockerd;
 
 use crate::facts::plain;
 

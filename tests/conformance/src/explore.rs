@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use swarm_e2e::Random;
+use harness::Random;
 
 use crate::action::Compose;
 use crate::compare::{Difference, STATUS, compare, describe};

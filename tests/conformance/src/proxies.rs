@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use swarm_e2e::Random;
+use harness::Random;
 
 use self::lab::{Lab, Proxy};
 use self::shape::{Case, Shape};

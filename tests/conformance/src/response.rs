@@ -3,8 +3,8 @@
 use std::io::Read as _;
 
 use anyhow::Result;
+use harness::docker::http::Response;
 use serde_json::{Map, Value, json};
-use swarm_e2e::docker::http::Response;
 
 use crate::facts::{MESSAGE, plain, unique};
 

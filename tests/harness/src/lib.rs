@@ -3,26 +3,39 @@
 //! The demo, the benchmarks and the end-to-end tests use it. Everything that a [`Lab`] creates
 //! (processes, namespaces, cgroups, files) is removed when it is dropped, also after a panic.
 
+pub mod applications;
+pub mod authority;
 pub mod browser;
+pub mod calls;
 pub mod cases;
+pub mod clients;
 pub mod dashboard;
 pub mod debian;
 pub mod demo;
 pub mod developer_day;
+pub mod docker;
+pub mod docker_registry;
+pub mod dockerd;
 pub mod host;
 mod http;
 pub mod image;
 pub mod ipv6;
 pub mod lab;
 pub mod layer;
+pub mod load;
 pub mod machine;
 pub mod node;
+pub mod pages;
 mod partition;
 pub mod probe;
 pub mod programs;
+mod random;
 pub mod registry;
 pub mod relay;
+pub mod released;
 pub mod server;
+mod setup;
+pub mod site;
 
 pub use host::HostOptions;
 pub use lab::{Lab, LabOptions};
@@ -30,6 +43,8 @@ pub use machine::Machine;
 pub use node::{Finished, Node, words};
 pub use probe::Probe;
 pub use programs::Programs;
+pub use random::Random;
+pub use setup::{finish, lab, lab_on, lab_with, lab_with_busybox, with_environment};
 pub use test_machine::{
     Namespace, TIMEOUT, busybox, capture, eventually, has_containers, has_namespaces, has_package,
     has_program, leftovers, missing, number_from_env, run, short_or_long, skip, uninterrupted,

@@ -1,5 +1,4 @@
 //! Certificates in a whole cluster: renewal, expiry while a node is off, and root rotation.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! Reads through other managers than the one that has accepted a change.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use anyhow::ensure;
 use futures::future::join_all;

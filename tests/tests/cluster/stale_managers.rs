@@ -1,6 +1,5 @@
 //! Managers with an old copy of the cluster state: a node never gives up its identity or its tasks
 //! because of them.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

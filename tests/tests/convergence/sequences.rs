@@ -5,7 +5,6 @@
 //! visitor. A sequence that breaks a rule is shortened, and printed with its seed.
 //!
 //! `SEED=n` runs one sequence. `RUN_SECONDS=n` runs new ones for that time, beginning with `FIRST_SEED`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
 mod command;
@@ -19,7 +18,7 @@ use test_machine::{number_from_env, short_or_long};
 
 use self::command::Command;
 use self::operator::Operator;
-use crate::random::Random;
+use crate::convergence::random::Random;
 
 /// The name of a rule, and how it was broken.
 type Violation = (&'static str, String);

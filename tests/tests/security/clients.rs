@@ -9,7 +9,7 @@ use swarm_tests::cluster::{Cluster, eventually};
 use tonic::Code;
 use types::access::ClientRole;
 
-use crate::caller::{as_client, client};
+use crate::security::caller::{as_client, client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_operators_see_join_tokens() {

@@ -13,7 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use transport::tls::pinned_channel;
 
-use crate::caller::roots;
+use crate::security::caller::roots;
 
 /// Number of idle connections and of incomplete handshakes.
 const SILENT: usize = 2000;

@@ -14,7 +14,7 @@ use transport::Tls;
 use transport::tls::{CertificateRejection, DialOptions, ExpectRole, refusal};
 use types::{ClusterId, NodeId, NodeRole, Timestamp};
 
-use crate::caller::{call, roots, try_join};
+use crate::security::caller::{call, roots, try_join};
 
 /// A certificate with the real names, signed by another CA.
 fn forged(cluster_id: ClusterId, node_id: NodeId, root: &RootCa) -> (PrivateKey, String) {

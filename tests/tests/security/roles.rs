@@ -7,7 +7,7 @@ use swarm_tests::cluster::{Cluster, eventually};
 use tonic::Code;
 use types::NodeRole;
 
-use crate::caller::{NO_MESSAGE, as_node, call, join};
+use crate::security::caller::{NO_MESSAGE, as_node, call, join};
 
 /// The certificate contains the manager role for 90 days, but the role in the store applies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

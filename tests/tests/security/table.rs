@@ -8,7 +8,7 @@ use transport::authorize::Caller;
 use types::NodeRole;
 use types::access::ClientRole;
 
-use crate::caller::{NO_MESSAGE, as_client, as_node, call, client, join, stranger};
+use crate::security::caller::{NO_MESSAGE, as_client, as_node, call, client, join, stranger};
 
 /// The manager only rejects an invalid message after it has authorized the caller, so the requests
 /// have no effect on the cluster.

@@ -18,7 +18,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 use types::{NodeRole, Task, TaskState};
 
-use crate::caller::{as_node, call, join};
+use crate::security::caller::{as_node, call, join};
 
 /// RPCs that workers may call. A new one fails this test until an attack on it has been added
 /// below.

@@ -1,5 +1,4 @@
 //! Managers on slow, lossy and broken links, and with a large state.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 use std::time::Duration;

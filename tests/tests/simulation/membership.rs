@@ -1,6 +1,6 @@
 //! Random membership commands and failures with complete managers.
 //!
-//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests --test simulation
+//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests simulation::
 //! random_membership` runs it alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeSet;
@@ -287,7 +287,7 @@ fn run_alone(seed: u64) {
         .expect("the system has resources");
     let run = std::panic::AssertUnwindSafe(|| runtime.block_on(run(seed)));
     if let Err(panic) = std::panic::catch_unwind(run) {
-        eprintln!("SEED={seed} cargo test -p swarm-tests --test simulation random_membership");
+        eprintln!("SEED={seed} cargo test -p swarm-tests random_membership");
         std::panic::resume_unwind(panic);
     }
 }

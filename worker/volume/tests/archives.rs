@@ -1,5 +1,4 @@
 //! Volumes in archives: exports, and imports that are complete or have no effect.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::{File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};

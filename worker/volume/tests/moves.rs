@@ -1,5 +1,4 @@
 //! Moves between two stores, with interruptions and restarts at each step.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, BufWriter};

@@ -1,5 +1,4 @@
 //! The volume store: creation, use and removal, also after crashes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;

@@ -1,5 +1,6 @@
 //! Divides the tests into jobs, orders them, and runs several at the same time.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
@@ -17,6 +18,9 @@ const SIZE_VAR: &str = "SWARM_TEST_SIZE";
 /// The package whose tests run whole swarms. Each of them is a job.
 const SWARMS: &str = "swarm-e2e";
 
+/// The package whose one program has the tests of several levels. Each top module is a job.
+const LEVELS: &str = "swarm-tests";
+
 /// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
 const EXCLUSIVE: &str = "swarm-conformance";
 
@@ -27,13 +31,13 @@ const SLOW: &str = "slow::";
 /// The packages and tests that take the longest. They start first, so that none of them runs alone
 /// at the end.
 const LONGEST: &[&str] = &[
-    "slow::upgrade::running_swarm_is_upgraded_and_downgraded",
-    "membership::slow::five_daemons_survive_random_membership_commands",
+    "cluster::slow::upgrade::running_swarm_is_upgraded_and_downgraded",
+    "cluster::membership::slow::five_daemons_survive_random_membership_commands",
     "swarm-chaos",
     "swarm-shim",
-    "partition::slow::cluster_converges_after_every_partition",
+    "network::partition::slow::cluster_converges_after_every_partition",
     "swarm-tests",
-    "examples::slow::stacks_are_deployed_updated_rolled_back_and_removed",
+    "operation::examples::slow::stacks_are_deployed_updated_rolled_back_and_removed",
     "swarm-raft",
     "swarmctl",
     "swarm-network",
@@ -61,30 +65,35 @@ pub(super) struct Tests {
     pub(super) swarm: Option<PathBuf>,
 }
 
-/// One test, or the selected tests of a program that are not slow.
+/// Tests of one program that run in one process.
 struct Job<'a> {
     program: &'a Executable,
-    test: Option<String>,
+    /// What a user would type to select them: the name of a test or of a module. `None` for all
+    /// selected tests of the program that are not slow.
+    filter: Option<String>,
+    tests: Vec<String>,
 }
 
 impl Job<'_> {
     fn is_slow(&self) -> bool {
-        self.test.as_ref().is_some_and(|test| test.contains(SLOW))
+        self.filter.as_ref().is_some_and(|filter| filter.contains(SLOW))
     }
 
     /// Jobs with a lower rank start earlier. Most programs are finished in a second, so they fill
     /// the gaps at the end.
     fn rank(&self) -> (usize, bool, bool) {
-        let name = self.test.as_deref().unwrap_or(&self.program.package);
-        let position = LONGEST.iter().position(|long| *long == name).unwrap_or(LONGEST.len());
-        (position, !self.is_slow(), self.test.is_none())
+        let name = match &self.filter {
+            Some(test) if self.is_slow() => test,
+            _ => &self.program.package,
+        };
+        let position = LONGEST.iter().position(|long| long == name).unwrap_or(LONGEST.len());
+        (position, !self.is_slow(), self.filter.is_none())
     }
 }
 
 /// The jobs of a run, in the order of their start.
 pub(super) struct Plan<'a> {
     tests: &'a Tests,
-    names: &'a [&'a str],
     size: Size,
     jobs: Vec<Job<'a>>,
     /// Number of slow tests that match, but do not run.
@@ -92,14 +101,14 @@ pub(super) struct Plan<'a> {
 }
 
 /// Plans the tests whose names contain one of `names`.
-pub(super) fn plan<'a>(tests: &'a Tests, names: &'a [&'a str], size: Size) -> Result<Plan<'a>> {
+pub(super) fn plan<'a>(tests: &'a Tests, names: &[&str], size: Size) -> Result<Plan<'a>> {
     let mut jobs = Vec::new();
     for program in tests.programs.iter().filter(|built| built.is_test) {
         jobs.extend(divide(program, list(program, names)?));
     }
     ensure!(!jobs.is_empty(), "no test matches {}", names.join(" "));
     let omitted = select(&mut jobs, size);
-    Ok(Plan { tests, names, size, jobs, omitted })
+    Ok(Plan { tests, size, jobs, omitted })
 }
 
 /// The tests of a program whose names contain one of `names`.
@@ -120,14 +129,18 @@ fn list(program: &Executable, names: &[&str]) -> Result<Vec<String>> {
 }
 
 fn divide(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
-    let (single, together): (Vec<_>, Vec<_>) =
-        tests.into_iter().partition(|test| program.package == SWARMS || test.contains(SLOW));
-    single
-        .into_iter()
-        .map(Some)
-        .chain((!together.is_empty()).then_some(None))
-        .map(|test| Job { program, test })
-        .collect()
+    let mut by_filter: BTreeMap<Option<String>, Vec<String>> = BTreeMap::new();
+    for test in tests {
+        let filter = if program.package == SWARMS || test.contains(SLOW) {
+            Some(test.clone())
+        } else if program.package == LEVELS {
+            test.split_inclusive("::").next().map(str::to_owned)
+        } else {
+            None
+        };
+        by_filter.entry(filter).or_default().push(test);
+    }
+    by_filter.into_iter().map(|(filter, tests)| Job { program, filter, tests }).collect()
 }
 
 /// Orders the jobs. Removes the slow ones from a short run, unless the user has named only those,
@@ -183,9 +196,9 @@ impl Plan<'_> {
         let file_name = program.path.file_name().context("a program has a name")?;
         let mut output = file_name.to_string_lossy().into_owned();
         let mut name = format!("cargo test -p {} {}", program.package, program.selector);
-        if let Some(test) = &job.test {
-            output = format!("{output}-{}", test.replace("::", "-"));
-            name = format!("{name} {test}");
+        if let Some(filter) = &job.filter {
+            output = format!("{output}-{}", filter.replace("::", "-"));
+            name = format!("{name} {filter}");
         }
         let limit =
             if self.size == Size::Long || job.is_slow() { LONG_TIME_MAX } else { SHORT_TIME_MAX };
@@ -195,11 +208,7 @@ impl Plan<'_> {
     fn command(&self, job: &Job<'_>) -> Command {
         let mut command = Command::new(&job.program.path);
         command.current_dir(&job.program.directory);
-        command.arg("--show-output");
-        match &job.test {
-            Some(test) => command.args(["--exact", test]),
-            None => command.args(["--skip", SLOW]).args(self.names),
-        };
+        command.args(["--show-output", "--exact"]).args(&job.tests);
         match self.size {
             Size::Short => command.env(SIZE_VAR, "short"),
             Size::Long => command.env(SIZE_VAR, "long"),
@@ -280,7 +289,7 @@ mod tests {
     }
 
     fn names<'a>(jobs: &'a [Job<'_>]) -> Vec<&'a str> {
-        jobs.iter().map(|job| job.test.as_deref().unwrap_or(&job.program.package)).collect()
+        jobs.iter().map(|job| job.filter.as_deref().unwrap_or(&job.program.package)).collect()
     }
 
     #[test]
@@ -289,8 +298,17 @@ mod tests {
         let other = program("other");
         assert_eq!(names(&jobs(&swarms, &["a", "b"])), ["a", "b"]);
         let mixed = jobs(&other, &["a", "slow::b", "c"]);
-        assert_eq!(names(&mixed), ["slow::b", "other"]);
+        assert_eq!(names(&mixed), ["other", "slow::b"]);
+        assert_eq!(mixed[0].tests, ["a", "c"]);
         assert!(jobs(&other, &[]).is_empty());
+    }
+
+    #[test]
+    fn each_level_of_tests_is_a_job() {
+        let levels = program(LEVELS);
+        let divided = jobs(&levels, &["a::b::c", "a::d", "a::slow::e", "f::g"]);
+        assert_eq!(names(&divided), ["a::", "a::slow::e", "f::"]);
+        assert_eq!(divided[0].tests, ["a::b::c", "a::d"]);
     }
 
     #[test]
@@ -318,18 +336,17 @@ mod tests {
     }
 
     #[test]
-    fn programs_receive_the_size_and_skip_slow_tests() {
+    fn programs_receive_the_size_and_their_tests() {
         let tests = Tests { programs: vec![program("other")], swarm: None };
         let plan = Plan {
             tests: &tests,
-            names: &["a"],
             size: Size::Long,
             jobs: jobs(&tests.programs[0], &["a"]),
             omitted: 0,
         };
         let command = plan.command(&plan.jobs[0]);
         let arguments: Vec<_> = command.get_args().collect();
-        assert_eq!(arguments, ["--show-output", "--skip", "slow::", "a"]);
+        assert_eq!(arguments, ["--show-output", "--exact", "a"]);
         let variables: Vec<_> = command.get_envs().collect();
         assert_eq!(variables, [(SIZE_VAR.as_ref(), Some("long".as_ref()))]);
     }

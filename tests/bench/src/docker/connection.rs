@@ -10,7 +10,7 @@ pub(crate) struct Connection(BufReader<UnixStream>);
 
 impl Connection {
     pub(crate) fn new(node: &Node) -> Result<Self> {
-        let stream = swarm_e2e::docker::http::connect(node)?;
+        let stream = harness::docker::http::connect(node)?;
         Ok(Self(BufReader::with_capacity(256 << 10, stream)))
     }
 

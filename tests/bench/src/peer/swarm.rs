@@ -4,10 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::docker::http;
+use harness::dockerd;
 use harness::{Lab, LabOptions, Node, Programs};
 use serde_json::{Value, json};
-use swarm_e2e::docker::http;
-use swarm_e2e::dockerd;
 
 /// Timeout of each condition.
 const LIMIT: Duration = Duration::from_secs(300);

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use harness::clients::{self, Client};
 use harness::debian::Debian;
 use harness::server::Server;
 use harness::{Lab, Node, Probe, Programs, run, wait_for, words};
 use serde_json::json;
-use swarm_e2e::clients::{self, Client};
 
 use super::{HOST, RUNS, deploy, memory, p99};
 use crate::results::Results;

@@ -7,7 +7,7 @@ use std::thread::Scope;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use e2e::Random;
+use harness::Random;
 use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use e2e::authority::Authority;
-use e2e::docker::http::Response;
-use e2e::site::Site;
+use harness::authority::Authority;
+use harness::docker::http::Response;
+use harness::site::Site;
 use harness::{Lab, LabOptions, Namespace, Programs, words};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde_json::Value;
@@ -225,7 +225,7 @@ impl Cluster {
     fn exchange(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
         let lab = self.lab();
         ensure!(lab.node(node).is_on(), "the node has no power");
-        let socket = e2e::docker::socket(lab.node(node));
+        let socket = harness::docker::socket(lab.node(node));
         drop(lab);
         let mut stream = UnixStream::connect(socket)?;
         let is_read = call.starts_with("GET");

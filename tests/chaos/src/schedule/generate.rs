@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use e2e::Random;
+use harness::Random;
 
 use super::{Action, FaultKind, Schedule, Step, Target, WorkKind};
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use harness::clients::{self, Client};
 use harness::debian::Debian;
 use harness::server::Server;
 use harness::{Namespace, Programs, eventually, run};
 use parking_lot::Mutex;
 use proxy_client::{Backend, Options, ProgramSource, Route, RoutedService, Table};
-use swarm_e2e::clients::{self, Client};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 

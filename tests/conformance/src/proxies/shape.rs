@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::{Context, Result};
-use swarm_e2e::Random;
+use harness::Random;
 
 use crate::files;
 

@@ -1,5 +1,4 @@
 //! Certificate renewal and root rotation while services run.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -52,7 +51,7 @@ mod slow {
     #[test]
     #[expect(clippy::too_many_lines, reason = "one scenario in sequential steps")]
     fn two_root_rotations_restart_no_task() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         lab.form_swarm(MANAGERS, WORKERS).unwrap();
@@ -146,7 +145,7 @@ mod slow {
 fn certificate_renewal_interrupts_no_write() {
     let life_s = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(LIFE_DEFAULT_S);
     let renewals = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 5));
-    let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
+    let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
         return;
     };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();

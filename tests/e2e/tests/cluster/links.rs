@@ -1,5 +1,4 @@
 //! Managers on a slow and lossy network.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow {
     use std::time::Duration;
@@ -21,7 +20,7 @@ mod slow {
 
     #[test]
     fn daemons_keep_their_leader_behind_a_relay_that_delays_and_drops() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         lab.form_swarm(MANAGERS, 0).unwrap();

@@ -1,6 +1,5 @@
 //! Node failures: load balancing skips the node, managers detect it, and it recovers. Nodes that
 //! only lose gossip keep their tasks.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -111,7 +110,7 @@ fn on(probes: &[Probe], node: usize) -> &Probe {
 
 #[test]
 fn unresponsive_node_gets_no_connections_until_it_returns() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let probes = start(&mut lab);
@@ -184,7 +183,7 @@ fn node_without_gossip_keeps_its_tasks() {
         println!("missing: needs the nft program (package nftables)");
         return;
     }
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let probes = start(&mut lab);

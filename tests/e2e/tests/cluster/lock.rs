@@ -1,14 +1,12 @@
 //! Autolock: data on disk is unreadable without the unlock key, and a locked manager waits for it.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Stdio;
 
 use harness::image::ImageRecipe;
+use harness::lab;
 use harness::{Lab, Node, wait_for};
-use swarm_e2e::lab;
 
 fn unlock(node: &Node, key: &str) -> (bool, String) {
     let mut child = node

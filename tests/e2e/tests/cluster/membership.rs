@@ -2,16 +2,15 @@
 //! exactly the declared managers, and every manager accepts changes.
 //!
 //! `SWARM_TEST_ROUNDS` is the number of commands, `SWARM_TEST_SEED` (1) selects them.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use harness::Random;
 use harness::{Lab, number_from_env, short_or_long, wait_for, words};
 use serde_json::Value;
-use swarm_e2e::Random;
 
 const MACHINES: usize = 5;
 /// Roles, and the names of the files with their join tokens.
@@ -22,7 +21,7 @@ mod slow {
 
     #[test]
     fn five_daemons_survive_random_membership_commands() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);

@@ -2,7 +2,6 @@
 //! and one manager continues. Then the swarm moves to a new machine with a backup.
 //!
 //! `SWARM_TEST_ROUNDS` is the number of losses, `SWARM_TEST_SEED` (1) selects their moments.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use harness::demo::{MANAGERS, WORKERS};
 use harness::{Lab, Node, number_from_env, short_or_long, wait_for, words};
-use swarm_e2e::{Random, finish};
+use harness::{Random, finish};
 
 const NODES: usize = MANAGERS + WORKERS;
 /// Moment of a loss after the start of the write load.
@@ -134,7 +133,7 @@ mod slow {
 
     #[test]
     fn workers_reconnect_to_a_restored_swarm_at_another_address() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         lab.form_swarm(1, 2).unwrap();
@@ -191,7 +190,7 @@ mod slow {
 
     #[test]
     fn survivor_recovers_the_swarm_after_each_loss() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
@@ -374,7 +373,7 @@ fn replace(lab: &mut Lab, survivor: usize, lost: &[usize]) {
 
 #[test]
 fn damaged_log_is_repaired_while_there_is_a_quorum() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(3, 0).unwrap();
@@ -423,7 +422,7 @@ fn wait_until_worker(node: &Node) {
 /// The daemon is killed at several moments after the machine has received its identity.
 #[test]
 fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let node = lab.add_node().unwrap();

@@ -1,5 +1,4 @@
 //! Restarting and replacing the daemon keeps all containers running.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +9,7 @@ use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::WEB_PORT;
 use harness::{HostOptions, Lab, Node, wait_for};
 
-use crate::rolling::disturbed_nodes;
+use crate::cluster::rolling::disturbed_nodes;
 
 /// PIDs of all containers. They only change if a container is replaced.
 fn containers(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
@@ -26,7 +25,7 @@ fn containers(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
 
 #[test]
 fn containers_survive_daemon_restarts() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let mut silent = Silent;
@@ -73,7 +72,7 @@ mod slow {
     fn services_do_not_notice_the_loss_of_daemons() {
         /// Longer than the grace and the time to elect a leader.
         const OUTAGE: Duration = Duration::from_secs(5);
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         let mut silent = Silent;
@@ -131,7 +130,7 @@ fn wait_states(manager: &Node, states: &[&str]) {
 #[test]
 fn container_exit_during_daemon_restart_is_detected() {
     // Also tests the daemon on a host with all properties that the lab can imitate.
-    let Some(mut lab) = swarm_e2e::lab_on(HostOptions::real(), &[]) else {
+    let Some(mut lab) = harness::lab_on(HostOptions::real(), &[]) else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();

@@ -1,13 +1,12 @@
 //! No request is lost while daemons are restarted, nodes are drained and a service is updated.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
 
+use harness::calls;
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::ImageRecipe;
+use harness::load::{Load, Outcome};
 use harness::{Lab, eventually, short_or_long, wait_for, words};
-use swarm_e2e::calls;
-use swarm_e2e::load::{Load, Outcome};
 
 const NODES: usize = MANAGERS + WORKERS;
 const REPLICAS: usize = 5;
@@ -70,7 +69,7 @@ fn nothing_lost(what: &str, outcome: &Outcome) {
 
 #[test]
 fn rolling_updates_lose_no_request() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let at = serve(&mut lab);
@@ -124,7 +123,7 @@ fn rolling_updates_lose_no_request() {
 
 #[test]
 fn draining_nodes_loses_no_request() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let at = serve(&mut lab);
@@ -149,7 +148,7 @@ mod slow {
 
     #[test]
     fn returning_node_keeps_its_tasks_and_loses_no_request() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         let at = serve(&mut lab);

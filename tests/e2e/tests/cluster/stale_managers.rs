@@ -1,5 +1,4 @@
 //! A manager that was partitioned decides nothing about nodes that it does not know.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::demo::{Demo, MANAGERS, Silent};
 use harness::{Lab, Node, wait_for};
@@ -28,7 +27,7 @@ mod slow {
 
     #[test]
     fn worker_survives_renewal_through_a_partitioned_manager() {
-        let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
+        let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
             return;
         };
         lab.form_swarm(MANAGERS, 0).unwrap();

@@ -1,9 +1,8 @@
 //! The audit log has the calls of Docker's clients, which receive no old answers without a quorum.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::docker::http::request;
 use harness::{Node, eventually, has_containers};
 use serde_json::Value;
-use swarm_e2e::docker::http::request;
 
 const TERMINATE: i32 = 15;
 
@@ -29,7 +28,7 @@ fn audit_log(node: &Node) -> String {
 
 #[test]
 fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.form_swarm(2, 0).unwrap();

@@ -1,10 +1,9 @@
 //! `swarmctl` and Docker's API answer the same questions about one machine in the same way.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::docker::http::request;
 use harness::image::ImageRecipe;
 use harness::{Node, has_containers};
 use serde_json::{Map, Value};
-use swarm_e2e::docker::http::request;
 
 use Kind::{Container, Image, Network, Volume};
 
@@ -121,7 +120,7 @@ const PRUNES: [(Kind, &str, &str, &str); 4] = [
 
 #[test]
 fn both_sockets_give_the_same_answers() {
-    let Some(mut lab) = has_containers().then(|| swarm_e2e::lab_with(&[])).flatten() else {
+    let Some(mut lab) = has_containers().then(|| harness::lab_with(&[])).flatten() else {
         return;
     };
     lab.add_node().unwrap();

@@ -1,21 +1,20 @@
 //! `docker build`, with and without buildx, uses the builder of the node.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod recorded;
 mod slow;
 
 use std::io::{Read as _, Write as _};
 
+use harness::clients::Client;
+use harness::docker::{Docker, http};
 use harness::registry::{Auth, LabRegistry, Settings};
 use harness::{Lab, Node, eventually, has_containers};
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::{Docker, http};
 
-use crate::images::refuses;
+use crate::docker::images::refuses;
 
 /// A node with the image `busybox` of the recorded builds.
 fn start(plugins: &[Client]) -> Option<(Lab, Docker)> {
-    let mut lab = has_containers().then(swarm_e2e::lab).flatten()?;
+    let mut lab = has_containers().then(harness::lab).flatten()?;
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     let docker = Docker::with(lab.node(0), Client::Cli29, plugins)?;

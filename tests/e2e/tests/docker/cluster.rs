@@ -1,13 +1,12 @@
 //! The docker CLI creates a swarm, and runs a service in it.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::docker::{Docker, http};
 use harness::image::ImageRecipe;
 use harness::{eventually, has_containers};
-use swarm_e2e::docker::{Docker, http};
 
 #[test]
 fn docker_cli_creates_a_swarm_and_runs_a_service() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.add_node().unwrap();

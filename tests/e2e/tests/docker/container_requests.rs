@@ -1,16 +1,15 @@
 //! Requests about containers that no well-behaved client sends.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
+use harness::docker::Docker;
+use harness::docker::http::{Response, connect, request};
 use harness::{Node, eventually};
 use serde_json::json;
-use swarm_e2e::docker::Docker;
-use swarm_e2e::docker::http::{Response, connect, request};
 
-use crate::containers::{check, machine};
+use crate::docker::containers::{check, machine};
 
 #[test]
 fn invalid_requests_and_clients_leave_nothing_behind() {

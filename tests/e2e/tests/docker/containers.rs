@@ -1,10 +1,9 @@
 //! The docker CLI runs containers, and reaches those of other nodes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::clients::Client;
+use harness::docker::Docker;
 use harness::image::ImageRecipe;
 use harness::{Lab, TIMEOUT, has_containers};
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
 
 /// Runs the sessions of a transcript. Each begins with `$ `, continues in lines with `> `, and is followed by
 /// its output. `until_true COMMAND` repeats a command.
@@ -36,7 +35,7 @@ pub(crate) fn check(docker: &Docker, transcript: &str) {
 
 /// A node without a swarm, with the image `box`, which has all programs of `busybox:1`.
 pub(crate) fn machine(daemon_args: &[&str]) -> Option<Lab> {
-    let mut lab = has_containers().then(|| swarm_e2e::lab_with(daemon_args))??;
+    let mut lab = has_containers().then(|| harness::lab_with(daemon_args))??;
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -64,7 +63,7 @@ fn docker_cli_uses_containers() {
 
 #[test]
 fn docker_cli_reaches_the_tasks_of_other_nodes() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

@@ -1,18 +1,17 @@
 //! The docker CLI manages images and volumes, and uses a registry.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
 
+use harness::docker::{Docker, http};
 use harness::image::ImageRecipe;
 use harness::registry::{Auth, LabRegistry, Settings};
 use harness::{Node, eventually, has_containers};
 use serde_json::json;
-use swarm_e2e::docker::{Docker, http};
 
 #[test]
 fn docker_cli_manages_images_and_volumes() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.add_node().unwrap();

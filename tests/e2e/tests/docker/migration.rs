@@ -1,5 +1,4 @@
 //! `swarmctl docker-check` with a server that answers like a manager of Docker Swarm.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixListener;

@@ -1,21 +1,20 @@
 //! Requests that no real client sends receive an error or a closed connection, and change nothing.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::Shutdown;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 
+use harness::docker::http::{Response, connect, exchange, request};
+use harness::docker::{Docker, unlisted_calls};
 use harness::{Node, has_containers};
 use serde_json::json;
-use swarm_e2e::docker::http::{Response, connect, exchange, request};
-use swarm_e2e::docker::{Docker, unlisted_calls};
 
 const SERVICE: &str = r#"{"Name":"web","Mode":{"Replicated":{"Replicas":0}},"TaskTemplate":{"ContainerSpec":{"Image":"web:1"}}}"#;
 
 #[test]
 fn invalid_requests_to_dockers_api_change_nothing() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
@@ -169,7 +168,7 @@ fn only_permitted_users_reach_dockers_sockets() {
     std::fs::set_permissions(dir.path(), everyone()).unwrap();
     let socket = dir.path().join("docker.sock");
     let options = ["--docker-socket", socket.to_str().unwrap(), "--group", "4242"];
-    let Some(mut lab) = swarm_e2e::lab_with(&options) else {
+    let Some(mut lab) = harness::lab_with(&options) else {
         return;
     };
     for index in 0..2 {

@@ -1,12 +1,11 @@
 //! The docker CLI reaches a manager over TCP, with the permissions of its certificate.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
+use harness::docker::Docker;
 use harness::image::ImageRecipe;
 use harness::{Node, TIMEOUT, eventually, has_containers};
-use swarm_e2e::docker::Docker;
 
 /// The start of a command that uses the certificates in a directory.
 fn remote(node: &Node, certificates: &str) -> String {
@@ -23,7 +22,7 @@ fn create_client(node: &Node, docker: &Docker, name: &str, role: &str) -> anyhow
 #[test]
 fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     let options = ["--docker-listen=0.0.0.0:2376", "--docker-name=swarm.test"];
-    let Some(mut lab) = has_containers().then(|| swarm_e2e::lab_with(&options)).flatten() else {
+    let Some(mut lab) = has_containers().then(|| harness::lab_with(&options)).flatten() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -61,7 +60,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     assert_eq!(lines.next().unwrap().unwrap(), "up");
     manager.ctl(&["client", "rm", "operator"]).unwrap();
     let start = std::time::Instant::now();
-    assert!(!swarm_e2e::finish(follow, TIMEOUT) && start.elapsed() < TIMEOUT);
+    assert!(!harness::finish(follow, TIMEOUT) && start.elapsed() < TIMEOUT);
     let (_, error) = docker.fails(&format!("{operator} node ls")).unwrap();
     assert!(error.contains("is not registered"), "{error}");
 

@@ -1,13 +1,12 @@
 //! A node whose only `docker` is a link to `swarmctl`, as a user of SSH sees it.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use harness::HostOptions;
-use swarm_e2e::docker::Docker;
+use harness::docker::Docker;
 
-use crate::containers::check;
+use crate::docker::containers::check;
 
 /// Replaces the client of SSH. It skips the options and the host, and runs the command on the node.
 const SSH: &str = r#"#!/bin/sh
@@ -19,7 +18,7 @@ exec nsenter --target NODE_PID --mount --net --pid=/proc/NODE_PID/ns/pid_for_chi
 
 #[test]
 fn link_to_swarmctl_serves_ssh_and_scripts() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let node = lab.node(0);

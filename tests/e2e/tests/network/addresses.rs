@@ -1,15 +1,14 @@
 //! Address allocation: several subnets, exhaustion, release, a leader change, and conflicts with the
 //! addresses of machines.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use harness::calls;
 use harness::demo::{Demo, Silent};
 use harness::image::WEB_PORT;
 use harness::{Lab, Probe, TIMEOUT, eventually, wait_for};
-use swarm_e2e::calls;
 
 /// Two subnets with five free addresses each.
 const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
@@ -33,7 +32,7 @@ fn addresses(tasks: &[Probe]) -> BTreeMap<String, IpAddr> {
 
 #[test]
 fn subnets_are_connected_and_exhaustion_is_reported() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(3, 0).unwrap();
@@ -152,7 +151,7 @@ fn all_reach(lab: &Lab, port: u16) {
 
 #[test]
 fn swarm_within_the_default_address_pool_keeps_its_connections() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab, 5, &[]);
@@ -191,7 +190,7 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
 
 #[test]
 fn ingress_network_moves_away_from_addresses_of_nodes() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab, 3, &["--default-addr-pool", "10.50.0.0/16"]);

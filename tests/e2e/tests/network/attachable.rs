@@ -1,14 +1,13 @@
 //! Containers without a service on attachable networks of the swarm, also on workers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::docker::http;
 use harness::image::ImageRecipe;
 use harness::{Lab, Node, has_containers, wait_for};
-use swarm_e2e::docker::http;
 
 const BUSYBOX: &str = "/bin/busybox";
 
 fn swarm() -> Option<Lab> {
-    let mut lab = has_containers().then(swarm_e2e::lab)??;
+    let mut lab = has_containers().then(harness::lab)??;
     lab.form_swarm(1, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     Some(lab)

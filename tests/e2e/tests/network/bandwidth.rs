@@ -1,6 +1,5 @@
 //! Limits for the bandwidth of containers. A slow machine only makes transfers longer, so the least duration
 //! is certain.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
@@ -36,7 +35,7 @@ fn transfer(from: &Probe, to: &Probe, bytes: usize) -> Duration {
 
 #[test]
 fn bandwidth_is_limited_on_all_networks_together() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let node = lab.node(0);

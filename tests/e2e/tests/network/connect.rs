@@ -1,5 +1,4 @@
 //! `network connect` and `disconnect` for running tasks, and DNS options of containers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -12,7 +11,7 @@ use harness::{Lab, Probe, wait_for};
 const SIDE: &str = "10.60.0.0/24";
 
 fn swarm() -> Option<Lab> {
-    let mut lab = swarm_e2e::lab()?;
+    let mut lab = harness::lab()?;
     lab.form_swarm(1, 1).unwrap();
     let mut silent = Silent;
     let mut demo = Demo::new(&mut lab, &mut silent, None);

@@ -1,5 +1,4 @@
 //! `--data-path-addr`: container traffic only uses the selected network.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -77,7 +76,7 @@ fn fetch_through_first(lab: &Lab) -> Result<String, String> {
 
 #[test]
 fn container_traffic_uses_the_data_path_address() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     for _ in 0..2 {
@@ -130,7 +129,7 @@ fn container_traffic_uses_the_data_path_address() {
 fn nodes_do_not_route_and_ignore_router_advertisements() {
     let host =
         HostOptions { ipv6_autoconf: true, second_interface: true, ..HostOptions::default() };
-    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+    let Some(mut lab) = harness::lab_on(host, &[]) else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();

@@ -1,15 +1,14 @@
 //! Published ports lead only to healthy tasks, and stopping tasks finish their requests.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
+use harness::calls::{self, Conversation};
 use harness::demo::{Demo, Silent};
 use harness::image::ImageRecipe;
 use harness::{Lab, wait_for};
-use swarm_e2e::calls::{self, Conversation};
 
 const NODES: usize = 3;
 
@@ -79,7 +78,7 @@ fn settled_closed(lab: &Lab, port: u16) {
 
 #[test]
 fn only_healthy_tasks_receive_requests() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     form(&mut lab);
@@ -119,7 +118,7 @@ fn only_healthy_tasks_receive_requests() {
 
 #[test]
 fn stopping_tasks_complete_their_requests() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     form(&mut lab);

@@ -1,6 +1,5 @@
 //! Traffic on an encrypted network is never visible between nodes, even if processes are killed.
 //! The same capture shows the traffic of a plain network.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -170,7 +169,7 @@ const OPEN: &str = "10.91.2.0/24";
 
 #[test]
 fn encrypted_networks_never_send_plaintext() {
-    let Some(mut lab) = swarm_e2e::lab_with(&["--wireguard-key-period", "10"]) else {
+    let Some(mut lab) = harness::lab_with(&["--wireguard-key-period", "10"]) else {
         return;
     };
     let capture = lab.outside(Capture::start).unwrap();
@@ -282,7 +281,7 @@ fn shows_nothing_sealed(lab: &Lab, capture: &Capture, (secret, known): (&str, &s
 
 #[test]
 fn encrypt_all_applies_to_every_network() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let capture = lab.outside(Capture::start).unwrap();

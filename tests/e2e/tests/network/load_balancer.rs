@@ -1,5 +1,4 @@
 //! A manager that advertises the address of a load balancer, which only forwards its port.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 
@@ -31,7 +30,7 @@ fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
 
 #[test]
 fn manager_advertises_a_load_balancer() {
-    let Some(Some(mut lab)) = has_containers().then(swarm_e2e::lab) else {
+    let Some(Some(mut lab)) = has_containers().then(harness::lab) else {
         return;
     };
     for _ in 0..2 {

@@ -1,5 +1,4 @@
 //! Networks of containers without a service, before, in and after a swarm.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
@@ -21,7 +20,7 @@ const SLEEP: &str = "exec busybox sleep 1000";
 
 /// A machine with a daemon that is in no swarm.
 fn machine() -> Option<Lab> {
-    let mut lab = has_containers().then(swarm_e2e::lab)??;
+    let mut lab = has_containers().then(harness::lab)??;
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();

@@ -1,15 +1,14 @@
 //! The routing mesh: published ports are available on every node, and tasks see the client's
 //! address.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::calls::{self, Caller};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::{Lab, Node, wait_for, words};
-use swarm_e2e::calls::{self, Caller};
 
 const NODES: usize = MANAGERS + WORKERS;
 const REPLICAS: usize = 5;
@@ -97,7 +96,7 @@ fn calls_from_outside(lab: &Lab, port: u16, tasks: usize, call: Call) {
 
 #[test]
 fn published_ports_work_on_every_node_and_keep_client_addresses() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     form(&mut lab);
@@ -186,7 +185,7 @@ fn from_containers_of_other_networks(lab: &mut Lab) {
 
 #[test]
 fn published_ports_respect_their_options() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
@@ -412,7 +411,7 @@ const BULK_BYTES: usize = 2_000_000;
 
 #[test]
 fn large_transfers_work_across_different_mtus() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();

@@ -1,6 +1,5 @@
 //! Overlay networks: DNS, virtual IPs, connections between nodes, IPv4 and IPv6, operation without
 //! a daemon, and cleanup.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -8,13 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use harness::Random;
 use harness::demo::{Demo, Silent};
 use harness::image::WEB_PORT;
 use harness::{Lab, Node, Probe, eventually, short_or_long, wait_for};
-use swarm_e2e::Random;
 
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = swarm_e2e::lab()?;
+    let mut lab = harness::lab()?;
     lab.form_swarm(managers, workers).unwrap();
     let mut silent = Silent;
     let mut demo = Demo::new(&mut lab, &mut silent, None);

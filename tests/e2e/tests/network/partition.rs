@@ -3,7 +3,6 @@
 //!
 //! `SWARM_TEST_ROUNDS` and `SWARM_TEST_SEED` (1) select the test, `SWARM_TEST_MINUTES` limits
 //! it by time instead.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,8 +14,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::WEB_PORT;
 use harness::{Lab, Probe, number_from_env, short_or_long, wait_for};
+use harness::{Random, finish};
 use serde_json::Value;
-use swarm_e2e::{Random, finish};
 
 const NODES: usize = MANAGERS + WORKERS;
 const ROUNDS: usize = 12;
@@ -37,7 +36,7 @@ mod slow {
 
     #[test]
     fn cluster_converges_after_every_partition() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);

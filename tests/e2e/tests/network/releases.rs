@@ -1,5 +1,4 @@
 //! Trials and moves as clients see them: shares, names, and no lost request.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
@@ -7,17 +6,17 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use anyhow::Result;
+use harness::calls::whoami;
 use harness::demo::{Demo, Silent};
+use harness::docker::Docker;
+use harness::load::Load;
 use harness::{Lab, Probe, eventually};
-use swarm_e2e::calls::whoami;
-use swarm_e2e::docker::Docker;
-use swarm_e2e::load::Load;
 
 const CREATE: &str = "service create -q --name web --publish 8080:8080 --update-order start-first \
                       --update-monitor 0s --rollback-monitor 0s --no-resolve-image";
 
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = swarm_e2e::lab()?;
+    let mut lab = harness::lab()?;
     lab.form_swarm(managers, workers).unwrap();
     Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
     lab.load_example("1").unwrap();

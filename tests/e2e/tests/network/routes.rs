@@ -1,5 +1,4 @@
 //! Routes as clients see them, while services, daemons and nodes change.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod certificates;
 mod slow;
@@ -8,11 +7,11 @@ mod trials;
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 
+use harness::calls::{Conversation, is_refused};
 use harness::demo::{Demo, Silent};
+use harness::load::Load;
+use harness::site::Site;
 use harness::{Lab, Node, Probe, Programs, eventually, wait_for};
-use swarm_e2e::calls::{Conversation, is_refused};
-use swarm_e2e::load::Load;
-use swarm_e2e::site::Site;
 
 const CREATE: &str = "service create -q --update-order start-first --update-monitor 0s --rollback-monitor 0s \
     --update-parallelism 0 --no-resolve-image";
@@ -23,7 +22,7 @@ const PLAIN: &str = "--route service,port=8080,tls=off";
 const ON_ALL_NODES: &str = "update --route-constraint node.platform.os==linux";
 
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = swarm_e2e::lab()?;
+    let mut lab = harness::lab()?;
     lab.form_swarm(managers, workers).unwrap();
     Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
     lab.load_example("1").unwrap();

@@ -1,6 +1,5 @@
 //! `swarmctl network verify`: damage is detected, reported, repaired and counted, and unreachable
 //! nodes are reported.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 
@@ -41,7 +40,7 @@ fn run(words: &str) -> Result<()> {
 
 #[test]
 fn network_verify_reports_and_repairs_differences() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(2, 1).unwrap();

@@ -1,5 +1,4 @@
 //! Users who are connected to the program of a container, wait for it and inspect it.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::{HostOptions, Node, cases, eventually, words};
 
@@ -7,7 +6,7 @@ use super::terminal::{Terminal, has_terminals};
 
 #[test]
 fn user_attaches_to_containers_waits_for_them_and_inspects_them() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     cases!(

@@ -1,5 +1,4 @@
 //! Applications of compose files on a machine without a swarm.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod changes;
 mod daily;
@@ -81,7 +80,7 @@ volumes: {old: {external: true}}
 #[test]
 fn applications_run_without_a_swarm() {
     let Some(mut lab) =
-        has_containers().then(|| swarm_e2e::lab_on(HostOptions::default(), &[])).flatten()
+        has_containers().then(|| harness::lab_on(HostOptions::default(), &[])).flatten()
     else {
         return;
     };

@@ -1,5 +1,4 @@
 //! The dashboard in Chromium. `SWARM_SCREENSHOTS=DIRECTORY` keeps pictures of its pages.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
 
@@ -34,7 +33,7 @@ configs: {settings: {content: a}}
 
 /// A manager and a worker with a stack and a job.
 fn shop() -> Option<(Lab, Browser)> {
-    let mut lab = (Browser::is_installed() && harness::has_containers()).then(swarm_e2e::lab)??;
+    let mut lab = (Browser::is_installed() && harness::has_containers()).then(harness::lab)??;
     lab.form_swarm(1, 1).unwrap();
     lab.load_example("1").unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -126,7 +125,7 @@ mod slow {
         dashboard.open("services/shop_web").unwrap();
         let request = |path| {
             lab.outside(|| {
-                swarm_e2e::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
+                harness::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
             })
         };
         let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
@@ -256,7 +255,7 @@ fn reader_cannot_act(lab: &Lab, browser: &Browser) {
 fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
     let settings = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&settings, r#"{"log-levle": "warn"}"#).unwrap();
-    let lab = || swarm_e2e::lab_with(&["--config-file", settings.path().to_str().unwrap()]);
+    let lab = || harness::lab_with(&["--config-file", settings.path().to_str().unwrap()]);
     let Some(mut lab) = Browser::is_installed().then(lab).flatten() else {
         return;
     };

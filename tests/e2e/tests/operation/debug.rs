@@ -1,5 +1,4 @@
 //! `swarmctl debug`, the log options of the daemon, and its notifications to systemd.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::PermissionsExt;
@@ -47,7 +46,7 @@ fn bundle_contains_the_state_but_no_secrets() {
         "password-in-environment-7716",
         "password-in-argument-9902",
     ];
-    let Some(mut lab) = swarm_e2e::lab_with(&["--log", "debug"]) else {
+    let Some(mut lab) = harness::lab_with(&["--log", "debug"]) else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -110,7 +109,7 @@ fn bundle_contains_the_state_but_no_secrets() {
 
 #[test]
 fn topics_are_shown_and_the_log_level_changes() {
-    let Some(mut lab) = swarm_e2e::lab_with(&["--log-format", "json"]) else {
+    let Some(mut lab) = harness::lab_with(&["--log-format", "json"]) else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -155,7 +154,7 @@ struct Notified {
 
 impl Notified {
     fn new(watchdog: Duration) -> Option<Self> {
-        let mut lab = swarm_e2e::lab()?;
+        let mut lab = harness::lab()?;
         let socket = lab.dir().join("notify");
         let messages = UnixDatagram::bind(&socket).unwrap();
         let environment = [
@@ -163,7 +162,7 @@ impl Notified {
             ("WATCHDOG_USEC", &watchdog.as_micros().to_string()),
             ("WATCHDOG_PID", "$$"),
         ];
-        let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &environment);
+        let programs = harness::with_environment(lab.programs(), lab.dir(), &environment);
         lab.install(programs.unwrap());
         let node = lab.add_node().unwrap();
         lab.node(node).start_daemon().unwrap();

@@ -1,5 +1,4 @@
 //! Docker's commands for single containers, on a machine without a swarm.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt;
@@ -150,7 +149,7 @@ fn prepare(node: &Node, dir: &Path) {
 
 #[test]
 fn docker_commands_have_the_same_effect() {
-    let lab = has_containers().then(|| swarm_e2e::lab_with(&[])).flatten();
+    let lab = has_containers().then(|| harness::lab_with(&[])).flatten();
     let Some(mut lab) = lab else { return };
     if !has_terminals() {
         return;

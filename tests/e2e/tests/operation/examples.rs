@@ -1,12 +1,11 @@
 //! The stacks in `deploy/examples`, with images that are made of Debian packages.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use harness::applications::{self, Packages};
 use harness::image::write_example_image;
 use harness::{Lab, run, short_or_long, wait_for};
-use swarm_e2e::applications::{self, Packages};
 
 const STACKS: [&str; 4] = ["wiki", "voting", "reverse-proxy", "monitoring"];
 /// Images of the examples, and the variables that select them.
@@ -208,7 +207,7 @@ mod slow {
         else {
             return;
         };
-        let Some(mut lab) = swarm_e2e::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
+        let Some(mut lab) = harness::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
             return;
         };
         lab.form_swarm(1, short_or_long(1, 4)).unwrap();

@@ -1,5 +1,4 @@
 //! Commands that users execute in running containers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -13,7 +12,7 @@ const BUSYBOX: &str = "/bin/busybox";
 
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
-    let lab = swarm_e2e::lab_with_busybox(HostOptions::default(), &[])?;
+    let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
     let create = "service create --name web --env LEVEL=info busybox:1";
     lab.node(0).run(create);
     Some(lab)
@@ -210,7 +209,7 @@ fn command_reaches_every_node_through_every_manager() {
     if !has_terminals() || !has_containers() {
         return;
     }
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(3, 1).unwrap();

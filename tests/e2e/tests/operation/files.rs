@@ -1,5 +1,4 @@
 //! Copies of files from and to containers, and the list of changed files.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, symlink};
@@ -21,7 +20,7 @@ fn error(node: &Node, args: &[&str]) -> String {
 
 #[test]
 fn files_are_copied_from_and_to_containers() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let node = lab.node(0);

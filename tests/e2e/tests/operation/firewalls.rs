@@ -1,5 +1,4 @@
 //! A node whose firewall closes all ports and drops forwarded packets, as ufw does.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::{Node, eventually, run};
 
@@ -17,7 +16,7 @@ fn recommended(node: &Node) -> Vec<String> {
 
 #[test]
 fn closed_ports_are_named_with_commands_that_open_them() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     if !harness::has_package("iptables", "iptables") || !harness::has_package("nft", "nftables") {

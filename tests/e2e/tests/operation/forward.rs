@@ -1,5 +1,4 @@
 //! Ports, resource usage and processes of running containers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -10,7 +9,7 @@ use harness::{HostOptions, Lab, Node, TIMEOUT, uninterrupted, wait_for};
 
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
-    let lab = swarm_e2e::lab_with_busybox(HostOptions::default(), &[])?;
+    let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
     let create = "service create --name web --limit-memory 64m busybox:1";
     lab.node(0).run(create);
     Some(lab)

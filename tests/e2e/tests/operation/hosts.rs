@@ -1,5 +1,4 @@
 //! Problems of real machines: changed addresses, firewalls, missing devices, overload and copies.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
@@ -35,7 +34,7 @@ fn change_address(node: &Node, number: u8) {
 
 #[test]
 fn changed_addresses_are_used_by_all_nodes() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab, 3, 1);
@@ -93,7 +92,7 @@ mod slow {
 
     #[test]
     fn encrypted_network_without_tunnel_rejects_tasks() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         start(&mut lab, 1, 1);
@@ -121,7 +120,7 @@ mod slow {
 
     #[test]
     fn doctor_finds_firewalls_in_each_direction() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         start(&mut lab, 1, 2);
@@ -169,7 +168,7 @@ fn overloaded_node_keeps_its_tasks() {
     const OVERLOAD: Duration = Duration::from_secs(8);
     const STOPPED: Duration = Duration::from_millis(900);
     const RUNNING: Duration = Duration::from_millis(100);
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab, 1, 1);
@@ -198,7 +197,7 @@ fn overloaded_node_keeps_its_tasks() {
 
 #[test]
 fn copied_node_does_not_start() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab, 1, 1);

@@ -1,11 +1,10 @@
 //! Jobs and plans as a user sees them: output and exit codes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::{HostOptions, Node, cases, wait_for};
 
 #[test]
 fn jobs_and_plans_report_their_results() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     cases!(

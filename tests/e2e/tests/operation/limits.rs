@@ -1,12 +1,11 @@
 //! A manager keeps working while its containers exhaust its resources.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use harness::image::{ImageRecipe, write_archive};
+use harness::lab_with_busybox;
 use harness::{HostOptions, Lab, Node, busybox, eventually, wait_for};
-use swarm_e2e::lab_with_busybox;
 
 /// Timeout of a write during an attack. Other managers would elect a new leader soon after.
 const WRITE_MAX: Duration = Duration::from_secs(3);

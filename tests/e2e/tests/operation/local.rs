@@ -1,5 +1,4 @@
 //! Containers without a service: they survive everything except their removal.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -20,7 +19,7 @@ const KILL: i32 = 9;
 
 /// A machine that is in no swarm.
 fn lab(host: HostOptions) -> Option<Lab> {
-    let mut lab = has_containers().then(|| swarm_e2e::lab_on(host, &[]))??;
+    let mut lab = has_containers().then(|| harness::lab_on(host, &[]))??;
     lab.add_node().unwrap();
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -211,7 +210,7 @@ mod slow {
         let file = lab.dir().join("last-step");
         let value = format!("$(cat {0} 2> /dev/null; rm -f {0})", file.display());
         let variables = [("SWARM_TEST_LAST_STEP", &*format!("\"{value}\""))];
-        let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &variables);
+        let programs = harness::with_environment(lab.programs(), lab.dir(), &variables);
         lab.node_mut(0).install(programs.unwrap());
         let node = lab.node(0);
         for step in 0.. {

@@ -1,6 +1,5 @@
 //! Many connections to a container, half of which end because their client is killed, leave nothing
 //! behind.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
@@ -23,7 +22,7 @@ const MEMORY_KIB_MAX: u64 = 32 << 10;
 
 #[test]
 fn many_sessions_leave_nothing_behind() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     check_sessions(lab.node(0), lab.node(0), short_or_long(60, 200));

@@ -1,5 +1,4 @@
 //! The monitoring endpoint, and the alert rules and dashboard in a real Prometheus.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -8,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result};
+use harness::applications;
+use harness::authority::self_signed;
 use harness::demo::{Demo, Silent};
+use harness::site::Site;
 use harness::{Lab, TIMEOUT, run, wait_for};
 use serde_json::Value;
-use swarm_e2e::applications;
-use swarm_e2e::authority::self_signed;
-use swarm_e2e::site::Site;
 
 const PORT: u16 = 9323;
 const ENDPOINT: [&str; 2] = ["--metrics-addr", "0.0.0.0:9323"];
@@ -80,7 +79,7 @@ fn samples(metrics: &str) -> BTreeSet<String> {
 #[test]
 fn leader_has_every_metric_and_health_follows_the_connection() {
     let Some(mut lab) =
-        swarm_e2e::lab_with(&ENDPOINT).filter(|_| harness::has_package("openssl", "openssl"))
+        harness::lab_with(&ENDPOINT).filter(|_| harness::has_package("openssl", "openssl"))
     else {
         return;
     };
@@ -165,7 +164,7 @@ mod slow {
             assert!(tests.contains(&format!("name: {}\n", alert.1)), "{}", alert.1);
         }
 
-        let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
+        let Some(mut lab) = harness::lab_with(&ENDPOINT) else {
             return;
         };
         start(&mut lab);
@@ -201,7 +200,7 @@ mod slow {
 
     #[test]
     fn thousands_of_clients_do_not_harm_the_daemon() {
-        let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
+        let Some(mut lab) = harness::lab_with(&ENDPOINT) else {
             return;
         };
         start(&mut lab);

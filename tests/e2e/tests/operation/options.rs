@@ -1,5 +1,4 @@
 //! Container options from the command line to the container.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Read as _;
 use std::net::{TcpListener, UdpSocket};
@@ -9,7 +8,7 @@ use std::path::Path;
 use harness::{HostOptions, Lab, TIMEOUT, uninterrupted, wait_for};
 
 fn lab(daemon_args: &[&str]) -> Option<Lab> {
-    swarm_e2e::lab_with_busybox(HostOptions::default(), daemon_args)
+    harness::lab_with_busybox(HostOptions::default(), daemon_args)
 }
 
 /// Creates a service that runs a shell script, and keeps running.
@@ -165,8 +164,7 @@ fn daemon_reads_dockers_settings() {
     let settings = r#"{"bip": "10.9.0.1/24", "cgroup-parent": "other", "labels": ["disk=ssd"],
         "live-restore": true, "log-levle": "warn"}"#;
     std::fs::write(&file, settings).unwrap();
-    let Some(mut lab) = swarm_e2e::lab_with(&["--config-file", file.path().to_str().unwrap()])
-    else {
+    let Some(mut lab) = harness::lab_with(&["--config-file", file.path().to_str().unwrap()]) else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

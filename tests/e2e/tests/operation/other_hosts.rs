@@ -1,5 +1,4 @@
 //! Hosts that differ from the one that built the programs: other NSS modules, unprivileged containers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,7 +1,6 @@
 //! Commands for the containers, images and volumes of other nodes.
 //!
 //! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` with the service `web`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::image::{ImageRecipe, write_archive};
 use harness::{Lab, Node, eventually};

@@ -1,6 +1,5 @@
 //! The commands in `docs/howto/troubleshooting.md` solve the problems that it describes. The tests
 //! cause each problem, and then run the commands as they are written.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
@@ -9,9 +8,9 @@ use std::time::Duration;
 use harness::demo::{Demo, Silent};
 use harness::image::write_image;
 use harness::layer::LayerFiles;
+use harness::pages::{Step, steps};
 use harness::{HostOptions, Lab, Node, Probe, eventually, run, wait_for};
 use serde_json::json;
-use swarm_e2e::pages::{Step, steps};
 
 /// Creates a manager and a worker with the names in the pages.
 fn start(lab: &mut Lab) {
@@ -69,7 +68,7 @@ fn follow(lab: &Lab, page: &str) -> String {
 fn full_disk() {
     const DISK_MIB: u32 = 256;
     let host = HostOptions { state_disk_mib: Some(DISK_MIB), ..HostOptions::default() };
-    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+    let Some(mut lab) = harness::lab_on(host, &[]) else {
         return;
     };
     start(&mut lab);
@@ -99,7 +98,7 @@ fn full_disk() {
 
 #[test]
 fn stuck_update() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab);
@@ -116,7 +115,7 @@ fn stuck_update() {
 
 #[test]
 fn flapping_node() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab);
@@ -144,7 +143,7 @@ fn flapping_node() {
 #[test]
 fn address_conflict() {
     const OFFICE: &str = "10.50.0.9:8000";
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab);
@@ -182,7 +181,7 @@ fn address_conflict() {
 /// `large_clock_differences_are_reported` tests the message.
 #[test]
 fn clock_skew() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     start(&mut lab);

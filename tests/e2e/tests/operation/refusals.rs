@@ -1,5 +1,4 @@
 //! Invalid input: a clear message, the correct exit code, and no partial changes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Output;
 
@@ -29,7 +28,7 @@ fn one_manager(lab: &mut Lab) {
 
 #[test]
 fn membership() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     one_manager(&mut lab);
@@ -72,7 +71,7 @@ fn membership() {
 
 #[test]
 fn services() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     one_manager(&mut lab);
@@ -162,7 +161,7 @@ const NETWORKS: &[(&str, i32, &str)] = &[
 
 #[test]
 fn networks() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     one_manager(&mut lab);
@@ -197,7 +196,7 @@ fn networks() {
 
 #[test]
 fn missing_image_rejects_the_task() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     one_manager(&mut lab);
@@ -226,7 +225,7 @@ fn missing_image_rejects_the_task() {
 
 #[test]
 fn images() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     one_manager(&mut lab);
@@ -257,7 +256,7 @@ fn images() {
 
 #[test]
 fn second_daemon_on_same_directory_is_rejected() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let index = lab.add_node().unwrap();

@@ -3,14 +3,13 @@
 //!
 //! `machine-N` is node N, and `192.0.2.N` its address. Paths are mapped to directories of the lab. A
 //! token `SWMTKN-1-...` is the last one that a command has printed.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use harness::image::ImageRecipe;
+use harness::pages::{Step, steps};
 use harness::{Lab, Node, eventually, has_containers, wait_for};
-use swarm_e2e::pages::{Step, steps};
 
 /// Runs the commands of a page.
 struct Runner<'a> {
@@ -153,7 +152,7 @@ mod slow {
 
     #[test]
     fn runbooks_work_as_written() {
-        let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
+        let Some(mut lab) = harness::lab_with(&["--cert-expiry-min", "1"]) else {
             return;
         };
         if Command::new("script").arg("--version").output().is_err() {
@@ -213,7 +212,7 @@ mod slow {
 /// The new machine has neither the built image nor the volume, and no other machine runs.
 #[test]
 fn application_returns_after_the_loss_of_all_machines() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     if Command::new("script").arg("--version").output().is_err() {
@@ -295,7 +294,7 @@ fn execute_backup(lab: &mut Lab) {
 
 #[test]
 fn release_strategies_and_scaling_work_as_written() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();

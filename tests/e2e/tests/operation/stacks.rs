@@ -1,5 +1,4 @@
 //! Deployments of stacks that fail: what they say, what they change, and the way back.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::{HostOptions, Lab};
 
@@ -100,7 +99,7 @@ fn check_way_back(lab: &Lab) {
 
 #[test]
 fn failed_deployments_name_the_cause_and_the_way_back() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     check_rejection(&lab);

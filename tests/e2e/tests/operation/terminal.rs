@@ -1,5 +1,4 @@
 //! `swarmctl` in a pseudo-terminal, in which tests type.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};

@@ -1,5 +1,4 @@
 //! OpenTelemetry traces from the command of a user to the start of the container.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -125,7 +124,7 @@ fn receive(collected: &Receiver<ResourceSpans>) -> Trace {
 
 #[test]
 fn trace_connects_a_command_with_the_start_of_its_container() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let address = SocketAddr::new(lab.outside_addresses()[0], 4317);
@@ -136,7 +135,7 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
         ("OTEL_EXPORTER_OTLP_TIMEOUT", "1000"),
         ("OTEL_BSP_SCHEDULE_DELAY", "100"),
     ];
-    let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
+    let programs = harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
     lab.install(programs);
     lab.form_swarm(2, 1).unwrap();
     let mut silent = Silent;
@@ -193,14 +192,14 @@ fn trace_connects_a_command_with_the_start_of_its_container() {
 /// A collector is optional, so the daemon starts, and its log also says what to do next.
 #[test]
 fn daemon_starts_without_a_supported_collector() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let environment = [
         ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector:4318"),
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
     ];
-    let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
+    let programs = harness::with_environment(lab.programs(), lab.dir(), &environment).unwrap();
     lab.install(programs);
     let node = lab.add_node().unwrap();
     lab.node(node).start_daemon().unwrap();

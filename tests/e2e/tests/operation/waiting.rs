@@ -1,5 +1,4 @@
 //! Tasks that wait for a registry, a health check or another service stop no others of their node.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -85,7 +84,7 @@ fn add_image(lab: &Lab, registry: &LabRegistry, number: usize) {
 
 /// A node with the image of a web server.
 fn lab() -> Option<Lab> {
-    let mut lab = has_containers().then(swarm_e2e::lab)??;
+    let mut lab = has_containers().then(harness::lab)??;
     lab.form_swarm(1, 0).unwrap();
     lab.load_example("1").unwrap();
     Some(lab)

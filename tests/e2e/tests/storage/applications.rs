@@ -1,5 +1,4 @@
 //! A real registry, and images that other tools read and write.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
@@ -9,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
+use harness::applications;
 use harness::debian::Debian;
+use harness::docker_registry::{DockerRegistry, HOST};
 use harness::image::{WEB_PORT, write_example_image};
 use harness::{Lab, run, wait_for};
-use swarm_e2e::applications;
-use swarm_e2e::docker_registry::{DockerRegistry, HOST};
 
 /// Downloads packages, or prints why the test is skipped.
 fn download<T>(packages: impl FnOnce(&Debian) -> Result<T>) -> Option<T> {
@@ -74,7 +73,7 @@ fn skopeo_and_swarm_exchange_identical_images() {
     let Some(registry) = download(DockerRegistry::download) else {
         return;
     };
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let archive = |name: &str| lab.dir().join(name).with_extension("tar");

@@ -1,5 +1,4 @@
 //! The sources, destinations and nodes of `swarmctl build`, and builds of compose files.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::PathBuf;
 
@@ -43,7 +42,7 @@ impl User<'_> {
 
 #[test]
 fn builds_use_other_nodes_caches_and_outputs() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -90,7 +89,7 @@ fn builds_use_other_nodes_caches_and_outputs() {
 #[test]
 fn builds_do_not_fill_the_disk() {
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+    let Some(mut lab) = harness::lab_on(host, &[]) else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();

@@ -1,12 +1,11 @@
 //! Images that a node builds run on all nodes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::image::WEB_PORT;
 use harness::wait_for;
 
 #[test]
 fn built_image_runs_on_every_node() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

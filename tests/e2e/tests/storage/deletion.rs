@@ -1,8 +1,7 @@
 //! Commands that delete something keep everything else, in `swarmctl` and in Docker's API.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::docker::http;
 use harness::{HostOptions, Node, eventually};
-use swarm_e2e::docker::http;
 
 const BUSYBOX: &str = "busybox:1 /bin/busybox";
 const CREATE: &str = "create --network none";
@@ -65,7 +64,7 @@ fn build(node: &Node, name: &str, content: &str) {
 
 #[test]
 fn deletions_keep_everything_else() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let node = lab.node(0);

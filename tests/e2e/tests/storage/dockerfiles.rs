@@ -1,14 +1,13 @@
 //! From source files to a service, as developers work.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
 use std::net::SocketAddr;
 
+use harness::calls::whoami;
 use harness::image::{ImageRecipe, WEB_PORT};
+use harness::load::Load;
 use harness::{Node, eventually, short_or_long, wait_for};
-use swarm_e2e::calls::whoami;
-use swarm_e2e::load::Load;
 
 const DOCKERFILE: &str = r#"
 FROM busybox:1
@@ -21,7 +20,7 @@ CMD ["/bin/busybox", "sh", "/start"]
 
 #[test]
 fn edits_builds_and_updates_lose_no_request() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

@@ -1,5 +1,4 @@
 //! An image that no registry has survives the loss of nodes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
@@ -62,7 +61,7 @@ fn wait_version(lab: &Lab, version: &str) {
 
 #[test]
 fn built_service_runs_again_after_its_node_loses_power() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 3).unwrap();

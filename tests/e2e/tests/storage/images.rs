@@ -1,5 +1,4 @@
 //! Services run images from registries, and nodes pass images on to each other.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::PathBuf;
 
@@ -40,7 +39,7 @@ fn downloads(registry: &LabRegistry) -> usize {
 
 #[test]
 fn image_is_downloaded_once_per_cluster() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
@@ -68,7 +67,7 @@ fn image_is_downloaded_once_per_cluster() {
 
 #[test]
 fn image_of_one_node_runs_on_every_node() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
@@ -81,7 +80,7 @@ fn image_of_one_node_runs_on_every_node() {
 
 #[test]
 fn pushed_layers_are_mounted_from_other_repositories() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
@@ -102,7 +101,7 @@ fn pushed_layers_are_mounted_from_other_repositories() {
 
 #[test]
 fn unknown_image_is_reported_before_service_creation() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();
@@ -117,7 +116,7 @@ fn unknown_image_is_reported_before_service_creation() {
 
 #[test]
 fn nodes_use_the_credentials_of_the_cluster_and_of_services() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

@@ -1,5 +1,4 @@
 //! Commands reach the task that moved to another node, and those for nodes keep its data.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use harness::{HostOptions, Node, wait_for};
 
@@ -25,7 +24,7 @@ fn succeeds(node: &Node, command: &str, expected: &str) {
 
 #[test]
 fn commands_follow_tasks_and_keep_their_data() {
-    let Some(mut lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(mut lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let index = lab.add_node().unwrap();

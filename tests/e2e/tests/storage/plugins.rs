@@ -1,16 +1,15 @@
 //! Managed volume plugins, with one that is made of Debian's rclone.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
 use std::path::{Path, PathBuf};
 
+use harness::applications;
 use harness::image::ImageRecipe;
 use harness::layer::{Layer, LayerFiles};
 use harness::registry::{LabRegistry, Settings, TestImage};
 use harness::{Lab, Node, eventually, has_containers, skip, words};
 use serde_json::{Value, json};
-use swarm_e2e::applications;
 
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const CONFIG: &str = "application/vnd.docker.plugin.v1+json";
@@ -30,7 +29,7 @@ impl Publisher {
             skip("the kernel has no FUSE");
             return None;
         }
-        let mut lab = has_containers().then(|| swarm_e2e::lab_with(daemon_args))??;
+        let mut lab = has_containers().then(|| harness::lab_with(daemon_args))??;
         let layers = applications::download(env!("CARGO_TARGET_TMPDIR").as_ref(), |debian| {
             let mut files = LayerFiles::default();
             for package in debian.packages(&["rclone", "fuse3"])? {

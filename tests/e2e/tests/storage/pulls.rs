@@ -1,5 +1,4 @@
 //! Downloads of images continue after killed managers, lost nodes and full disks, and leave no files.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -102,7 +101,7 @@ mod slow {
         /// Space for the archive of the layer, but not for its files as well.
         const FREE_BYTES: u64 = 48 << 20;
         let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-        let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+        let Some(mut lab) = harness::lab_on(host, &[]) else {
             return;
         };
         lab.form_swarm(1, 0).unwrap();
@@ -132,7 +131,7 @@ mod slow {
 
     #[test]
     fn pulls_continue_after_killed_managers_and_lost_nodes() {
-        let Some(mut lab) = swarm_e2e::lab() else {
+        let Some(mut lab) = harness::lab() else {
             return;
         };
         lab.form_swarm(3, 0).unwrap();
@@ -166,7 +165,7 @@ fn full_disk_costs_no_image_of_a_rollback() {
     /// Below the threshold for new tasks, which is 5 %.
     const FREE_BYTES: u64 = 8 << 20;
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+    let Some(mut lab) = harness::lab_on(host, &[]) else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();

@@ -1,6 +1,5 @@
 //! Secrets only exist in the tmpfs of containers that use them. The test searches daemons, shims,
 //! files and logs of all nodes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::io::{BufRead as _, Read as _, Seek as _, SeekFrom};
@@ -132,7 +131,7 @@ fn copies(lab: &Lab, text: &str) -> Vec<String> {
 
 #[test]
 fn secrets_are_only_on_nodes_that_use_them() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(MANAGERS, WORKERS).unwrap();

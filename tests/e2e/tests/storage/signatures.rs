@@ -1,5 +1,4 @@
 //! Under trusted keys, nodes only run signed images.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod slow;
 
@@ -81,7 +80,7 @@ fn private_registry(lab: &Lab) -> LabRegistry {
 
 #[test]
 fn nodes_run_only_signed_images() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -185,7 +184,7 @@ fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
 
 #[test]
 fn keys_can_apply_to_local_containers_and_builds() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

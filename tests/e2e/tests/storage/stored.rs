@@ -1,6 +1,5 @@
 //! Stored state of earlier versions opens completely: archives of a small swarm, one per format version
 //! (`tests/e2e/stored`).
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod level4;
 mod level5;
@@ -239,7 +238,7 @@ fn locked_manager_continues(stored: &mut Stored) {
         });
         // The proxy only redirects if it can use the key.
         let request = || {
-            swarm_e2e::site::Site::http("shop.example.com").request(
+            harness::site::Site::http("shop.example.com").request(
                 [10, 97, 0, 4].into(),
                 "GET /",
                 &[],
@@ -259,7 +258,7 @@ fn stored_state_of_earlier_versions_opens() {
     };
     let released = all.iter().filter(is_released).cloned().collect();
     for archive in short_or_long(released, all) {
-        let Some(lab) = swarm_e2e::lab() else {
+        let Some(lab) = harness::lab() else {
             return;
         };
         println!("{}", archive.display());

@@ -1,5 +1,4 @@
 //! Tasks keep their data in volumes and return to the node that has it.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod moves;
 mod slow;
@@ -62,7 +61,7 @@ fn lose_disk(lab: &mut Lab, node: usize) {
 
 #[test]
 fn task_returns_to_its_volume() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();

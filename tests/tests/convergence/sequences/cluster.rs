@@ -17,7 +17,7 @@ use types::node::{NodeDescription, NodeState, NodeVolume};
 use types::volume_move::{MovePhase, MoveReport, MoveStep};
 use types::{ContainerRequest, Node, NodeId, System, Timestamp, Version};
 
-use crate::random::Random;
+use crate::convergence::random::Random;
 
 /// The only manager.
 pub(super) struct Manager {

@@ -2,7 +2,7 @@
 
 use types::update::{FailureAction, UpdateOrder};
 
-use crate::random::Random;
+use crate::convergence::random::Random;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {

@@ -1,14 +1,13 @@
 //! A swarm whose certificates cfssl signs from its start.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use harness::clients::Client;
 use harness::{Lab, run, wait_for, words};
 use serde_json::{Value, json};
-use swarm_e2e::clients::Client;
 
 const PORT: u16 = 8888;
 
@@ -61,7 +60,7 @@ fn serve(lab: &Lab, program: &Path) -> Server {
 
 #[test]
 fn init_uses_the_external_ca() {
-    let (Some(mut lab), Some(cfssl)) = (swarm_e2e::lab(), Client::Cfssl.install()) else {
+    let (Some(mut lab), Some(cfssl)) = (harness::lab(), Client::Cfssl.install()) else {
         return;
     };
     for _ in 0..3 {

@@ -1,14 +1,13 @@
 //! A swarm is upgraded from the last release while it runs services, and back.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use harness::image::ImageRecipe;
+use harness::load::Load;
 use harness::{Lab, Probe, Programs, busybox, skip, wait_for};
-use swarm_e2e::load::Load;
-use swarm_e2e::{calls, released};
+use harness::{calls, released};
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
@@ -107,7 +106,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     if let Some(reason) = released::unavailable() {
         return skip(&reason);
     }
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let new = lab.programs().clone();
@@ -164,7 +163,7 @@ fn deployments_of_the_release_continue_after_the_upgrade() {
     if let Some(reason) = released::unavailable() {
         return skip(&reason);
     }
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let new = lab.programs().clone();

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use harness::Node;
+use harness::docker::Docker;
 use serde_json::Value;
-use swarm_e2e::docker::Docker;
 
 pub(super) fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../builds")

@@ -1,6 +1,6 @@
 //! All recorded builds, and builds that need further programs.
 
-use swarm_e2e::clients::Client;
+use harness::clients::Client;
 
 use super::{dockerfile, recorded, run, start};
 
@@ -47,7 +47,7 @@ fn steps_reach_the_ssh_agent_of_the_client() {
     let prepare = "ssh-keygen -qt ed25519 -N '' -f key; add=$(command -v ssh-add)
         cp $add $(ldd $add | grep -o '/[^ ]*') app; ssh-keygen -lf key | cut -d' ' -f2";
     let fingerprint = docker.sh(prepare).unwrap();
-    crate::images::refuses(&docker, "docker build app", "--ssh default");
+    crate::docker::images::refuses(&docker, "docker build app", "--ssh default");
     let output = docker.sh("docker build --ssh default=key app 2>&1").unwrap();
     assert!(output.contains(fingerprint.trim()), "{output}");
 }

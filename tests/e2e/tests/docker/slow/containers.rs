@@ -1,10 +1,9 @@
 //! Containers with an older CLI, with compose, and with a client in a container.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
+use harness::clients::Client;
+use harness::docker::Docker;
 
-use crate::containers::{check, machine, use_containers};
+use crate::docker::containers::{check, machine, use_containers};
 
 #[test]
 fn docker_cli_28_uses_containers() {

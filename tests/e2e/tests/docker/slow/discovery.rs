@@ -1,21 +1,20 @@
 //! Prometheus and Traefik find the services of a swarm through Docker's API.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::Path;
 
+use harness::clients::Client;
+use harness::docker::Docker;
+use harness::docker::http::Response;
 use harness::image::ImageRecipe;
 use harness::{Lab, has_containers, wait_for};
 use serde_json::{Value, json};
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
-use swarm_e2e::docker::http::Response;
 
 /// A swarm of two nodes with a service `web`, and a service of the client that has the socket.
 fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
-    let mut lab = has_containers().then(swarm_e2e::lab)??;
+    let mut lab = has_containers().then(harness::lab)??;
     let program = client.install()?;
     lab.form_swarm(1, 1).unwrap();
     lab.load_example("1").unwrap();

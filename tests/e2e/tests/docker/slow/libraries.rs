@@ -1,12 +1,11 @@
 //! Programs that use Ansible, docker-py, Testcontainers, dockerode and bollard.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use harness::clients::{self, Client};
+use harness::docker::Docker;
 use harness::{HostOptions, Lab, missing, run};
-use swarm_e2e::clients::{self, Client};
-use swarm_e2e::docker::Docker;
 
 fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
@@ -14,7 +13,7 @@ fn source(path: &str) -> PathBuf {
 
 /// Runs a program, which checks the answers itself, against a new swarm.
 fn run_in_swarm(program: &Path, prepare: impl FnOnce(&mut Command)) -> Option<Lab> {
-    let lab = swarm_e2e::lab_with_busybox(HostOptions::default(), &[])?;
+    let lab = harness::lab_with_busybox(HostOptions::default(), &[])?;
     let docker = Docker::new(lab.node(0))?;
     let mut command = docker.program(program);
     prepare(&mut command);

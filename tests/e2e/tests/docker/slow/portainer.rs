@@ -1,9 +1,8 @@
 //! The calls of Portainer's server and of its pages, with the fixed version that it used for years.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::docker::{http, unlisted_calls};
 use harness::{HostOptions, Node, eventually};
 use serde_json::{Value, json};
-use swarm_e2e::docker::{http, unlisted_calls};
 
 /// Makes a call, which must succeed. Returns `null` for other answers than JSON.
 #[track_caller]
@@ -25,7 +24,7 @@ fn calls(node: &Node, calls: &[(&str, &str)]) {
 
 #[test]
 fn calls_of_portainer_are_answered() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let node = lab.node(0);

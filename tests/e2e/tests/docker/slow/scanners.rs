@@ -1,10 +1,9 @@
 //! Trivy and Syft read images through Docker's socket. Lists of packages need none of their databases.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::clients::Client;
+use harness::docker::Docker;
 use harness::{HostOptions, run, words};
 use serde_json::Value;
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
 
 /// An image of Alpine Linux whose last layer upgrades its only package.
 const DOCKERFILE: &str = r#"FROM busybox:1
@@ -15,7 +14,7 @@ RUN sed -i s/1.2.11/1.3.1/ /lib/apk/db/installed
 
 #[test]
 fn scanners_find_the_packages_of_an_image() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let node = lab.node(0);

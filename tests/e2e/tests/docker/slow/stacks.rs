@@ -1,12 +1,11 @@
 //! `docker stack` deploys the sample files, and the swarm keeps every setting that it sends.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 
+use harness::docker::Docker;
 use harness::image::ImageRecipe;
 use harness::{HostOptions, busybox, wait_for};
 use serde_json::Value;
-use swarm_e2e::docker::Docker;
 
 /// `wide` is refused, because it has an unknown driver option for the attachment of a network.
 const SAMPLES: [&str; 5] = ["shop", "edge", "monitor", "batch", "base+production"];
@@ -20,7 +19,7 @@ fn samples() -> PathBuf {
 
 #[test]
 fn docker_stack_deploys_the_samples() {
-    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+    let Some(lab) = harness::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
     let Some(docker) = Docker::new(lab.node(0)) else {

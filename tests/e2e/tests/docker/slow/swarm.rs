@@ -1,10 +1,9 @@
 //! Five nodes become a swarm, run services and leave it, with the docker CLI alone.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use harness::clients::Client;
+use harness::docker::Docker;
 use harness::image::write_example_image;
 use harness::{Lab, has_containers, wait_for};
-use swarm_e2e::clients::Client;
-use swarm_e2e::docker::Docker;
 
 #[test]
 fn docker_28_builds_uses_and_removes_a_swarm() {
@@ -19,7 +18,7 @@ fn docker_29_builds_uses_and_removes_a_swarm() {
 fn life_of_a_swarm(cli: Client) {
     // Docker's clients do not repeat requests, so a busy machine must not cause elections.
     let patient = ["--raft-election-min=10000", "--raft-election-max=15000"];
-    let Some(mut lab) = has_containers().then(|| swarm_e2e::lab_with(&patient)).flatten() else {
+    let Some(mut lab) = has_containers().then(|| harness::lab_with(&patient)).flatten() else {
         return;
     };
     for index in 0..5 {

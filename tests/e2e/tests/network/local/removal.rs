@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swarm_e2e::docker::http::request;
+use harness::docker::http::request;
 
 use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use harness::applications::{Packages, download};
 use harness::demo::{Demo, Silent};
+use harness::load::Load;
 use harness::{Lab, eventually};
-use swarm_e2e::applications::{Packages, download};
-use swarm_e2e::load::Load;
 
 use super::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use harness::authority::{Authority, self_signed};
 use harness::{TIMEOUT, short_or_long};
-use swarm_e2e::authority::{Authority, self_signed};
 
 use super::*;
 

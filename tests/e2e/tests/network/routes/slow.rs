@@ -1,8 +1,8 @@
 //! Real applications behind a route with HTTPS: login, upload, redirects, and the visitor's address in their logs.
 
-use swarm_e2e::applications::{Packages, download};
-use swarm_e2e::authority::self_signed;
-use swarm_e2e::docker::http::Response;
+use harness::applications::{Packages, download};
+use harness::authority::self_signed;
+use harness::docker::http::Response;
 
 use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use harness::authority::Authority;
 use harness::browser::Browser;
 use harness::short_or_long;
-use swarm_e2e::authority::Authority;
 
 use super::*;
 

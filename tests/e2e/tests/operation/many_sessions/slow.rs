@@ -5,7 +5,7 @@ use harness::image::ImageRecipe;
 
 #[test]
 fn thousand_sessions_to_another_node_leave_nothing_behind() {
-    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();

@@ -5,13 +5,13 @@ use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::Result;
+use harness::applications::Packages;
 use harness::debian::Debian;
+use harness::docker_registry::{DockerRegistry, HOST};
 use harness::{Lab, Node, wait_for};
-use swarm_e2e::applications::Packages;
-use swarm_e2e::docker_registry::{DockerRegistry, HOST};
 
 use super::{download, skopeo, start_registry, wait_page};
-use crate::debugging::debug_applications;
+use crate::storage::debugging::debug_applications;
 
 const APPLICATIONS: [&str; 4] = ["redis", "postgres", "visits", "nginx"];
 /// Number of their tasks on one node.
@@ -93,7 +93,7 @@ fn applications_of_private_registry_move_to_new_node() {
     let Some((packages, registry)) = download(packages) else {
         return;
     };
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     let images = packages.write_images(lab.dir()).unwrap();

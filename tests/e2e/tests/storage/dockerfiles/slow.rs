@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
+use harness::applications;
 use harness::image::{WEB_PORT, write_image};
 use harness::layer::{Layer, LayerFiles};
 use harness::{Lab, run, wait_for};
 use serde_json::json;
-use swarm_e2e::applications;
 
 const PATH: &str = "PATH=/usr/local/bin:/usr/bin:/usr/sbin:/usr/lib/jvm/default-java/bin";
 
@@ -24,7 +24,7 @@ struct Swarm {
 impl Swarm {
     /// `None` if the test is skipped.
     fn new(language: &'static str, runtime: &[&str], tools: &[&str]) -> Option<Self> {
-        let mut lab = swarm_e2e::lab()?;
+        let mut lab = harness::lab()?;
         let packages = applications::download(Path::new(env!("CARGO_TARGET_TMPDIR")), |debian| {
             let runtime = match runtime {
                 [] => vec![],

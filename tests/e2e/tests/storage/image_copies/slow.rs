@@ -9,7 +9,7 @@ use harness::{HostOptions, Lab, Node, eventually, wait_for};
 use serde_json::json;
 
 use super::{build, create, has_image, wait_copies, wait_version};
-use crate::pulls::{fill, wait_files};
+use crate::storage::pulls::{fill, wait_files};
 
 const KILL: i32 = 9;
 const CONTINUE: i32 = 18;
@@ -34,7 +34,7 @@ fn restore(lab: &mut Lab, arguments: &str) -> usize {
 
 #[test]
 fn backup_restores_built_images_and_lost_ones_are_named() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -115,7 +115,7 @@ fn leader(lab: &Lab) -> usize {
 
 #[test]
 fn copy_continues_after_a_kill_of_each_party() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(3, 1).unwrap();
@@ -152,7 +152,7 @@ fn copy_continues_after_a_kill_of_each_party() {
 #[test]
 fn full_disk_fails_the_commands_that_need_a_copy() {
     let host = HostOptions { state_disk_mib: Some(256), ..HostOptions::default() };
-    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+    let Some(mut lab) = harness::lab_on(host, &[]) else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -172,7 +172,7 @@ fn full_disk_fails_the_commands_that_need_a_copy() {
 
 #[test]
 fn signatures_and_images_without_a_name_survive_their_node() {
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
@@ -180,7 +180,7 @@ fn signatures_and_images_without_a_name_survive_their_node() {
     let signed = build(&lab, 1, "2");
     let keys = lab.dir().display().to_string();
     for name in ["cosign.key", "cosign.pub"] {
-        let from = Path::new(env!("CARGO_MANIFEST_DIR")).join(crate::signatures::KEYS);
+        let from = Path::new(env!("CARGO_MANIFEST_DIR")).join(crate::storage::signatures::KEYS);
         std::fs::copy(from.join(name), lab.dir().join(name)).unwrap();
     }
     let manager = lab.node(0);

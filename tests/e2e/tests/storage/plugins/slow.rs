@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use harness::docker::Docker;
+use harness::docker::http::request;
 use harness::{Finished, Node, eventually, has_program, missing};
 use serde_json::json;
-use swarm_e2e::docker::Docker;
-use swarm_e2e::docker::http::request;
 
 use super::{Publisher, has_leftovers, start_writer};
 

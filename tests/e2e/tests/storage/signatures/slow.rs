@@ -41,7 +41,7 @@ fn cosign_and_swarm_verify_each_other() {
     else {
         return;
     };
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 0).unwrap();

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use harness::applications::{self, Packages};
 use harness::{Lab, wait_for};
-use swarm_e2e::applications::{self, Packages};
 
 use super::{node_of, wait_for_volume};
 
@@ -50,7 +50,7 @@ fn databases_return_to_their_data() {
     let Some(packages) = packages else {
         return;
     };
-    let Some(mut lab) = swarm_e2e::lab() else {
+    let Some(mut lab) = harness::lab() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();
@@ -96,7 +96,7 @@ fn databases_return_to_their_data() {
 
 #[test]
 fn pause_of_an_export_ends_without_its_client_and_its_daemon() {
-    let Some(mut lab) = harness::has_containers().then(swarm_e2e::lab).flatten() else {
+    let Some(mut lab) = harness::has_containers().then(harness::lab).flatten() else {
         return;
     };
     lab.form_swarm(1, 2).unwrap();

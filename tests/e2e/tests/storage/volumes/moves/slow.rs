@@ -15,7 +15,7 @@ use super::{VOLUMES, Writer, file, wait_for_holder};
 const SIGKILL: i32 = 9;
 
 fn swarm(host: HostOptions, managers: usize, workers: usize) -> Option<Lab> {
-    let mut lab = has_containers().then(|| swarm_e2e::lab_on(host, &[]))??;
+    let mut lab = has_containers().then(|| harness::lab_on(host, &[]))??;
     lab.form_swarm(managers, workers).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     Some(lab)

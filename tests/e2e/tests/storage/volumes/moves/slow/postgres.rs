@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
+use harness::applications::{self, Packages};
 use harness::{HostOptions, Lab, wait_for};
-use swarm_e2e::applications::{self, Packages};
 
 use super::{node_of, swarm};
 

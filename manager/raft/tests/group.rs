@@ -1,7 +1,5 @@
 //! A Raft group with real connections: replication, failover, membership, partitions.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod harness;
 mod membership;
 mod outage;

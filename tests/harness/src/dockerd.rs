@@ -6,8 +6,8 @@
 
 use std::path::Path;
 
+use crate::{Node, wait_for};
 use anyhow::{Context, Result, ensure};
-use harness::{Node, wait_for};
 
 use crate::clients::Client;
 use crate::docker::http;

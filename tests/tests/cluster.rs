@@ -1,5 +1,4 @@
 //! A cluster in one process: joining, services, failures, role changes and recovery.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod certificates;
 mod events;

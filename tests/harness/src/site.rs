@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::{Lab, wait_for};
 use anyhow::{Context, Result, ensure};
-use harness::{Lab, wait_for};
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -54,7 +54,7 @@ impl Site {
         body: &[u8],
     ) -> Result<Response> {
         let length = format!("Content-Length: {}", body.len());
-        self.send(node, call, &[headers, &[&length]].concat(), body, harness::TIMEOUT)
+        self.send(node, call, &[headers, &[&length]].concat(), body, crate::TIMEOUT)
     }
 
     fn send(

@@ -10,8 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::Node;
 use anyhow::{Context, Result, bail};
-use harness::Node;
 use serde_json::Value;
 
 use crate::clients::Client;

@@ -1,16 +1,4 @@
-//! Shared code of the end-to-end tests: labs, applications and a seeded random number generator.
-
-pub mod applications;
-pub mod authority;
-pub mod calls;
-pub mod clients;
-pub mod docker;
-pub mod docker_registry;
-pub mod dockerd;
-pub mod load;
-pub mod pages;
-pub mod released;
-pub mod site;
+//! The first lines of an end-to-end test: a lab, or the reason why the test is skipped.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
@@ -18,8 +6,8 @@ use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, LabOptions, Programs, has_containers, missing};
+use crate::image::ImageRecipe;
+use crate::{HostOptions, Lab, LabOptions, Programs, has_containers, missing};
 
 /// Creates a lab, or prints why the test is skipped.
 ///
@@ -112,25 +100,4 @@ pub fn with_environment(
     std::fs::write(&swarmd, script)?;
     std::fs::set_permissions(&swarmd, PermissionsExt::from_mode(0o755))?;
     Ok(Programs { swarmd, ..programs.clone() })
-}
-
-/// A reproducible random number generator (splitmix64).
-#[derive(Clone, Copy, Debug)]
-pub struct Random(u64);
-
-impl Random {
-    /// Creates a generator from a seed.
-    #[must_use]
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns a number below `sides`, which must not be zero.
-    pub fn below(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((z ^ (z >> 31)) % sides as u64).expect("fits into usize")
-    }
 }

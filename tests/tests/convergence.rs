@@ -1,7 +1,7 @@
 //! Random events in a cluster. The invariants hold at every commit, and the cluster converges to
 //! the declared state once the events stop.
 //!
-//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests --test convergence` runs it
+//! A failing test prints its seed; `SEED=n cargo test -p swarm-tests convergence::` runs it
 //! alone. `SEEDS=n` runs the first n.
 
 mod random;
@@ -302,7 +302,7 @@ fn random_histories_converge() {
         .filter(|seed| {
             let failed = std::panic::catch_unwind(|| run(*seed)).is_err();
             if failed {
-                eprintln!("SEED={seed} cargo test -p swarm-tests --test convergence");
+                eprintln!("SEED={seed} cargo test -p swarm-tests convergence::");
             }
             failed
         })

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
+use crate::{Programs, run};
 use anyhow::{Context as _, Result};
-use harness::{Programs, run};
 
 const COMMIT: &str = include_str!("../../released/commit.txt");
 /// Each is the only program of the package with its name.

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::debian::Debian;
+use crate::image::write_image;
+use crate::layer::{Layer, LayerFiles};
 use anyhow::Result;
-use harness::debian::Debian;
-use harness::image::write_image;
-use harness::layer::{Layer, LayerFiles};
 use serde_json::{Value, json};
 
 /// Packages that PostgreSQL only needs to compile expensive queries. They are half of its image.

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::Lab;
 use anyhow::{Context, Result};
-use harness::Lab;
 use parking_lot::Mutex;
 
 use crate::calls::{Caller, Conversation, whoami};

@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use crate::uninterrupted;
 use anyhow::{Context, Result, bail};
-use harness::uninterrupted;
 use rustix::net::{AddressFamily, SocketType, ipproto};
 
 /// Timeout of a request.

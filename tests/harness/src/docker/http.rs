@@ -3,8 +3,8 @@
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
+use crate::{Node, TIMEOUT};
 use anyhow::{Context, Result};
-use harness::{Node, TIMEOUT};
 use serde_json::Value;
 
 /// A complete response.

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::{Lab, has_package, run, wait_for, words};
 use anyhow::Result;
-use harness::{Lab, has_package, run, wait_for, words};
 use serde_json::json;
 
-use harness::server::Server;
+use crate::server::Server;
 
 pub struct Authority {
     pebble: Server,

@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::debian::Debian;
+use crate::registry::Authority;
+use crate::{Lab, Node, run, wait_for};
 use anyhow::{Context, Result};
-use harness::debian::Debian;
-use harness::registry::Authority;
-use harness::{Lab, Node, run, wait_for};
 use serde_json::json;
 
 /// The registry in image names. Nodes know the name from `/etc/hosts`.

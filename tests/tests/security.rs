@@ -1,6 +1,5 @@
 //! Security of a real cluster: authorization of every RPC, malicious workers, man-in-the-middle
 //! attacks, and floods.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod caller;
 mod clients;

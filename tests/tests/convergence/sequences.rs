@@ -85,7 +85,10 @@ fn rare_sequences_of_longer_runs_keep_the_rules() {
     use types::update::{FailureAction, UpdateOrder::StartFirst};
 
     #[rustfmt::skip]
-    let sequences: [&[Command]; 6] = [
+    let sequences: [&[Command]; 7] = [
+        // A stack is removed and has two deployments before the next check.
+        &[DeployAgain, Wait(8000), Command::RenameDatabase, Wait(20000), Command::Remove(Web), Command::Remove(Database),
+            Wait(2500), DeployAgain, Deploy(Web, CrashesLate)],
         // The first version only starts during its update.
         &[DeployAgain, Wait(8000), Command::Remove(Web), Command::RenameDatabase, Wait(1000), Deploy(Web, OtherPort),
             Wait(2500), Deploy(Web, Good), Rollback(Web)],

@@ -25,7 +25,7 @@ pub(super) struct Rules {
     last: State,
     services: BTreeMap<ServiceId, Seen>,
     /// The results of replaced deployments of the stack.
-    stack_results: BTreeMap<u64, Outcome>,
+    stack_results: Results,
     /// Whether nodes have lost their label, which can fail any task.
     has_relabeled: bool,
 }
@@ -54,7 +54,7 @@ struct Seen {
     oldest_secret: u64,
     /// The version of each deployment, and whether it had to run tasks.
     deployments: BTreeMap<u64, (u64, bool)>,
-    results: BTreeMap<u64, Outcome>,
+    results: Results,
 }
 
 fn ensure(
@@ -193,7 +193,7 @@ impl Rules {
         let history = api.stack_history(STACK).unwrap_or_default();
         // A stack without objects begins again.
         self.stack_results
-            .retain(|number, _| history.last().is_some_and(|last| *number < last.number));
+            .retain(|(number, _), _| history.last().is_some_and(|last| *number < last.number));
         check_results_stay(&history, &mut self.stack_results)
     }
 
@@ -232,12 +232,13 @@ impl Rules {
     }
 }
 
-fn check_results_stay(
-    history: &[DeploymentView],
-    results: &mut BTreeMap<u64, Outcome>,
-) -> Result<(), Violation> {
+/// The results of deployments, by their number and time. The number alone is ambiguous: a stack that
+/// is removed and deployed again between two checks starts with 1.
+type Results = BTreeMap<(u64, types::Timestamp), Outcome>;
+
+fn check_results_stay(history: &[DeploymentView], results: &mut Results) -> Result<(), Violation> {
     for view in history.iter().rev().skip(1) {
-        let first = *results.entry(view.number).or_insert(view.outcome);
+        let first = *results.entry((view.number, view.created_at)).or_insert(view.outcome);
         ensure(first == view.outcome, "results stay", || format!("{view:?} was {first:?}"))?;
     }
     Ok(())

@@ -20,6 +20,7 @@ mod record;
 mod recording;
 mod released;
 mod selection;
+mod style;
 mod test;
 mod tidy;
 mod vm;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{architecture, circles, features, released, wording};
+use crate::{architecture, circles, features, released, style, wording};
 
 /// Maximum number of lines in a source file.
 const FILE_LINES_MAX: usize = 600;
@@ -17,6 +17,9 @@ const FILE_BYTES_MAX: u64 = 2_000_000;
 
 /// File names that do not describe their content.
 const GENERIC_NAMES: [&str; 4] = ["utils.rs", "helpers.rs", "common.rs", "misc.rs"];
+
+/// This file contains the habits that it rejects.
+const STYLE_RULES: &str = "xtask/src/style.rs";
 
 /// Files whose wording is checked.
 const WORDING_FILES: &[&str] = &[
@@ -44,6 +47,9 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         if let Some((package, _)) = name.split_once("/src/") {
             let manifest = std::fs::read_to_string(root.join(package).join("Cargo.toml"))?;
             check_tests_run(&name, &text, &manifest, &mut errors);
+        }
+        if name != STYLE_RULES {
+            style::check(&name, &text, &mut errors);
         }
         architecture::check_source(&name, &text, &mut errors);
         circles::add(&mut crates, &name, &text);

@@ -15,7 +15,7 @@ use proto::dispatcher::dispatcher_client::DispatcherClient;
 use raft::{Dialer, Raft};
 use tokio::time::Instant;
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
 use types::{ContainerRequest, NodeId};
@@ -62,7 +62,7 @@ impl LeaderClient {
         let message =
             PermitContainerRequest { node_id: node.to_string(), request: Some(request.into()) };
         let permitted = self.forward(|leader| async move {
-            let mut leader = DispatcherClient::new(leader);
+            let leader = DispatcherClient::new(leader);
             leader.permit_container(message).await
         });
         Ok(permitted.await?.permission_id)
@@ -84,7 +84,7 @@ impl LeaderRequests for LeaderClient {
             options: Some(options.into()),
         };
         let forwarded = self.forward(|leader| async move {
-            let mut leader = ControlClient::new(leader);
+            let leader = ControlClient::new(leader);
             leader.service_logs(request).await
         });
         let lost = |status| Error::Logs(message(status));
@@ -99,7 +99,7 @@ impl LeaderRequests for LeaderClient {
         let request = VerifyNetworksRequest { with_hosts, ..VerifyNetworksRequest::default() };
         let forwarded = self
             .forward(|leader| async move {
-                let mut leader = ControlClient::new(leader);
+                let leader = ControlClient::new(leader);
                 leader.verify_networks(request).await
             })
             .await

@@ -84,7 +84,7 @@ impl worker::ManagerDialer for AgentDialer {
         let connected = self.tls.connect(addr, ExpectRole::Manager, &options).await;
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
         // Permitted for everyone except removed nodes, which distinguishes the two cases.
-        let mut client = CaClient::new(channel.clone());
+        let client = CaClient::new(channel.clone());
         let greeting = client.get_root_certificate(GetRootCertificateRequest {});
         if let Err(status) = tokio::time::timeout(GREETING_TIMEOUT, greeting).await? {
             self.report_rejection(&status);

@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     pub async fn token(&self, role: NodeRole) -> Result<String> {
-        let mut control = self.a_manager().await?.control().await?;
+        let control = self.a_manager().await?.control().await?;
         let cluster =
             control.get_cluster(GetClusterRequest {}).await?.cluster.context("a cluster")?;
         Ok(match role {
@@ -334,7 +334,7 @@ impl Machine {
     }
 
     pub async fn scale(&self, name: &str, replicas: u64) -> Result<()> {
-        let mut control = self.control().await?;
+        let control = self.control().await?;
         let request = GetServiceRequest { key: name.to_owned() };
         let view = control.get_service(request).await?.service;
         let service = view.and_then(|view| view.service).context("a service")?;
@@ -361,7 +361,7 @@ impl Machine {
         node: NodeId,
         change: impl Fn(&mut objects::NodeSpec),
     ) -> Result<()> {
-        let mut control = self.control().await?;
+        let control = self.control().await?;
         loop {
             let request = GetNodeRequest { key: node.to_string() };
             let view = control.get_node(request).await?.node;

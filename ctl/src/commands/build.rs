@@ -143,5 +143,5 @@ async fn shell(builds: BuildsClient, key: String) -> Result<(), Error> {
         detach_keys: "ctrl-p,ctrl-q".parse::<DetachKeys>().map_err(Error::Usage)?,
         forwards_signals: true,
     };
-    Session::shell(&mut builds, &key, options).await?.run().await.map(drop)
+    Session::shell(&builds, &key, options).await?.run().await.map(drop)
 }

@@ -106,7 +106,7 @@ impl ExecOptions {
             ..self.start()?
         };
         let mut containers = host.connect().await?.container(task)?;
-        let session = Session::exec(&mut containers, start, options).await?;
+        let session = Session::exec(&containers, start, options).await?;
         session.run().await?.into_exit()
     }
 }

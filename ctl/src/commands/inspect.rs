@@ -132,7 +132,7 @@ impl Kind {
         with_size: bool,
     ) -> Result<Value, Error> {
         match self {
-            Self::Container => container(&mut connection.container(&key)?, with_size).await,
+            Self::Container => container(&connection.container(&key)?, with_size).await,
             Self::Image => image::inspect::find(connection, key).await,
             Self::Network => network::inspect::find(connection, key, false).await,
             Self::Volume => volume::inspect::find(connection, key).await,

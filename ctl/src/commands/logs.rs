@@ -9,7 +9,6 @@ use types::id::short_id;
 use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::task_list::truncate;
 
 /// Fetch the logs of a container, a task or a service
 #[derive(Args, Debug)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
-use tonic::{Response, Status};
+use tonic::Status;
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 

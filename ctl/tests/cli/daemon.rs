@@ -428,7 +428,7 @@ impl wire::daemon_server::Daemon for Recorder {
         };
         let parts = [Part::Header(header), Part::Data(state)];
         let responses = parts.map(|part| Ok(wire::BackupResponse { part: Some(part) }));
-        let responses: Self::BackupStream = Box::pin(futures::stream::iter(responses));
+        let responses: Responses<_> = Box::pin(futures::stream::iter(responses));
         Ok(Response::new(responses))
     }
 

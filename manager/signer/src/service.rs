@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use identity::effective_validity;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::ca::ca_server::Ca;
 use proto::ca::{
     GetRootCertificateRequest, GetRootCertificateResponse, IssueNodeCertificateRequest,

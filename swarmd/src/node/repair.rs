@@ -121,7 +121,7 @@ pub(super) fn is_damaged(error: &Error) -> bool {
 async fn recovered_at(tls: &Tls, addr: String) -> Option<u64> {
     let options = DialOptions { tcp_timeout: REACH_TIMEOUT, ..DialOptions::default() };
     let channel = tls.connect(&addr, ExpectRole::Manager, &options).await;
-    let mut client = CaClient::new(channel.ok()?);
+    let client = CaClient::new(channel.ok()?);
     let root = client.get_root_certificate(GetRootCertificateRequest {});
     Some(root.await.ok()?.recovered_at)
 }

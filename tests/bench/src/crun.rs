@@ -65,7 +65,6 @@ impl Drop for Crun {
 }
 
 /// A container with Docker's default mounts, capabilities and protected paths, and further mounts.
-#[expect(clippy::too_many_lines, reason = "one document")]
 pub(crate) fn config(image: &Path, args: &[String], mounts: &[Value]) -> Value {
     let spec = RuntimeSpec::default();
     let capabilities = [

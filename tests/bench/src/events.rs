@@ -43,7 +43,7 @@ async fn readers(node: &Node) -> Result<f64> {
     let received = Arc::new(AtomicU64::new(0));
     let mut readers = JoinSet::new();
     for _ in 0..READERS {
-        let mut client = EventsClient::new(channel(node.socket()).await?);
+        let client = EventsClient::new(channel(node.socket()).await?);
         let events = client.watch(WatchRequest::default()).await?;
         readers.spawn(read(events, Arc::clone(&received)));
     }
@@ -65,7 +65,7 @@ async fn read(mut events: Streaming<WatchResponse>, received: Arc<AtomicU64>) ->
 
 /// Creates and removes configs, and returns the processor time of the node, in percent of a core.
 async fn change(node: &Node) -> Result<f64> {
-    let mut control = connect(node.socket()).await?;
+    let control = connect(node.socket()).await?;
     let start = Instant::now();
     let before = node.cpu_time()?;
     let mut pace = tokio::time::interval(Duration::from_secs(1) / CHANGES_PER_SECOND as u32);

@@ -101,7 +101,7 @@ pub(crate) fn reads(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 3, 0)?;
     let client = async |client: usize| {
         let socket = |step: usize| lab.node((client + step) % 3).socket();
-        let mut writer = connect(socket(0)).await?;
+        let writer = connect(socket(0)).await?;
         let mut readers = [connect(socket(1)).await?, connect(socket(2)).await?];
         let mut missing = 0;
         for number in (client..10_000).step_by(CLIENTS) {

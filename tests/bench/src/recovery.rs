@@ -71,7 +71,7 @@ fn fill(node: &Node) -> Result<()> {
     runtime.block_on(async {
         let mut running = tokio::task::JoinSet::new();
         for client in 0..CLIENTS {
-            let mut control = connect(node.socket()).await?;
+            let control = connect(node.socket()).await?;
             running.spawn(async move {
                 for number in (client..SERVICES).step_by(CLIENTS) {
                     let request = creation(waiting(&format!("s{number}")));

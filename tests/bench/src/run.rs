@@ -10,7 +10,6 @@ use proto::local::local_containers_client::LocalContainersClient;
 use proto::local::{ContainerSpec, CreateRequest, RemoveRequest, StartRequest};
 use proto::objects;
 use tokio::task::JoinSet;
-use tonic::transport::Channel;
 
 use crate::client::{Client, channel, spec};
 use crate::crun::{self, Crun};
@@ -159,20 +158,21 @@ impl Local {
             task: Some(objects::TaskSpec { container: Some(program()), ..Default::default() }),
             ..Default::default()
         };
-        self.each(count, |mut client, name| {
+        self.each(count, |client, name| {
             let spec = Some(spec.clone());
             async move { client.create(CreateRequest { name, spec }).await.map(drop) }
         })
     }
 
     pub(crate) fn start(&self, count: usize) -> Result<()> {
-        self.each(count, |mut client, key| async move {
-            client.start(StartRequest { key }).await.map(drop)
-        })
+        self.each(
+            count,
+            |client, key| async move { client.start(StartRequest { key }).await.map(drop) },
+        )
     }
 
     pub(crate) fn remove(&self, count: usize) -> Result<()> {
-        self.each(count, |mut client, key| async move {
+        self.each(count, |client, key| async move {
             let request = RemoveRequest { key, force: true, ..Default::default() };
             client.remove(request).await.map(drop)
         })

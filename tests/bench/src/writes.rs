@@ -64,7 +64,7 @@ fn synced_write(node: &Node) -> Result<f64> {
 fn empty_request(node: &Node) -> Result<f64> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build()?.block_on(async {
-        let mut control = connect(node.socket()).await?;
+        let control = connect(node.socket()).await?;
         let start = Instant::now();
         for _ in 0..REPEATS {
             control.list_configs(ListConfigsRequest::default()).await?;
@@ -80,7 +80,7 @@ fn create_all(node: &Node, clients: usize) -> Result<f64> {
         let mut running = tokio::task::JoinSet::new();
         let start = Instant::now();
         for client in 0..clients {
-            let mut control = connect(node.socket()).await?;
+            let control = connect(node.socket()).await?;
             running.spawn(async move {
                 for number in (client..SERVICES).step_by(clients) {
                     let request = creation(spec(&format!("s{number}"), 0));

@@ -115,8 +115,7 @@ impl Shared {
             Err(error) => {
                 let after = started.elapsed();
                 let text = format!("{after:.3?} at {at}: {error:#}");
-                let lost = self.lost.lock();
-                lost.expect("a client does not panic").push(text);
+                self.lost.lock().push(text);
             }
         }
     }

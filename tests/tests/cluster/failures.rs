@@ -37,8 +37,8 @@ async fn removed_node_stops_its_tasks() {
     let mut cluster = Cluster::new().managers(1).workers(2).start().await.unwrap();
     cluster.machines[0].create_service("web", 3).await.unwrap();
     cluster.running("web", 3).await.unwrap();
-    let mut control = cluster.machines[0].control().await.unwrap();
-    let mut remove = async |index: usize, force: bool| {
+    let control = cluster.machines[0].control().await.unwrap();
+    let remove = async |index: usize, force: bool| {
         let key = cluster.machines[index].node_id().unwrap().to_string();
         control.remove_node(RemoveNodeRequest { key, force }).await.map(drop)
     };

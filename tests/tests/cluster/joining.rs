@@ -80,7 +80,7 @@ async fn join_with_invalid_token_leaves_no_state() {
 
     // After a rotation, only the new token is valid.
     let request = RotateJoinTokenRequest { role: objects::NodeRole::Worker.into() };
-    let mut control = manager.control().await.unwrap();
+    let control = manager.control().await.unwrap();
     let fresh = control.rotate_join_token(request).await.unwrap().token;
     late.join(&good, &remote).await.unwrap_err();
     late.join(&fresh, &remote).await.unwrap();

@@ -11,7 +11,7 @@ async fn recovery_is_completed_if_the_client_disconnects() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
     let mut status = machine.daemon().unwrap().view();
-    let mut client = DaemonClient::new(machine.channel().await.unwrap());
+    let client = DaemonClient::new(machine.channel().await.unwrap());
     let request = ForceNewClusterRequest { force: true, ..ForceNewClusterRequest::default() };
     tokio::select! {
         recovered = client.force_new_cluster(request) => panic!("{recovered:?}"),

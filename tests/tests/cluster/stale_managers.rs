@@ -82,7 +82,7 @@ async fn removed_node_can_join_again() {
             cluster.machines[1].power_off().await;
         }
         let request = RemoveNodeRequest { key: node_id.to_string(), force: true };
-        let mut control = cluster.machines[0].control().await.unwrap();
+        let control = cluster.machines[0].control().await.unwrap();
         control.remove_node(request).await.unwrap();
         if is_off {
             // With an expired certificate, it learns of its removal before it starts its agent.

@@ -75,7 +75,7 @@ pub(crate) async fn client(machine: &Machine, name: &str, role: ClientRole) -> C
         csr_pem: key.csr_pem().unwrap(),
         ..Default::default()
     };
-    let mut control = machine.control().await.unwrap();
+    let control = machine.control().await.unwrap();
     let response = control.create_client(request).await.unwrap();
     let roots = RootBundle::from_pem(response.root_cert_pem).unwrap();
     ClientCredential::new(key, &response.certificate_pem, roots).unwrap()

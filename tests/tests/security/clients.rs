@@ -15,12 +15,12 @@ use crate::security::caller::{as_client, client};
 async fn only_operators_see_join_tokens() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    let mut local = machine.control().await.unwrap();
+    let local = machine.control().await.unwrap();
     let made = CreateJoinTokenRequest { name: "batch".to_owned(), ..Default::default() };
     local.create_join_token(made).await.unwrap();
     for (role, sees) in [(ClientRole::Reader, false), (ClientRole::Operator, true)] {
         let credential = client(machine, &role.to_string(), role).await;
-        let mut control = ControlClient::new(as_client(&credential, machine).await);
+        let control = ControlClient::new(as_client(&credential, machine).await);
         let response = control.get_cluster(GetClusterRequest {}).await.unwrap();
         let view = response.cluster.unwrap();
         assert_eq!(view.worker_token.is_empty(), !sees, "{role}");
@@ -41,12 +41,12 @@ async fn revocation_closes_client_connections() {
     let machine = &cluster.machines[0];
     machine.create_service("web", 1).await.unwrap();
     let credential = client(machine, "ci", ClientRole::Operator).await;
-    let mut control = ControlClient::new(as_client(&credential, machine).await);
+    let control = ControlClient::new(as_client(&credential, machine).await);
     let watch = WatchServiceRequest { key: "web".to_owned() };
     let mut progress = control.watch_service(watch).await.unwrap();
     progress.message().await.unwrap().unwrap();
     let key = "ci".to_owned();
-    let mut local = machine.control().await.unwrap();
+    let local = machine.control().await.unwrap();
     local.remove_client(RemoveClientRequest { key }).await.unwrap();
     // The stream may contain another change before it ends.
     let ended = async { while let Ok(Some(_)) = progress.message().await {} };

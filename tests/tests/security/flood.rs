@@ -37,7 +37,6 @@ async fn dial(from: SocketAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[expect(clippy::too_many_lines, reason = "one attack in sequential steps")]
 async fn floods_do_not_interrupt_leader_or_writes() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };

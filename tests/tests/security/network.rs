@@ -86,7 +86,7 @@ async fn join_token_is_not_sent_to_impostors() {
 async fn revoked_and_used_tokens_are_rejected() {
     let cluster = Cluster::new().managers(1).start().await.unwrap();
     let machine = &cluster.machines[0];
-    let mut control = machine.control().await.unwrap();
+    let control = machine.control().await.unwrap();
     let refused = async |token: &str, words: &str| {
         let status = try_join(machine, token).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status}");
@@ -100,7 +100,7 @@ async fn revoked_and_used_tokens_are_rejected() {
     control.rotate_join_token(rotate).await.unwrap();
     refused(&permanent, "was revoked").await;
     // Used up, expired and revoked tokens.
-    let mut create = async |name: &str, expires_in: Option<u64>, uses_max: Option<u64>| {
+    let create = async |name: &str, expires_in: Option<u64>, uses_max: Option<u64>| {
         let request = CreateJoinTokenRequest {
             name: name.to_owned(),
             role,

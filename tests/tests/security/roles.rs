@@ -19,7 +19,7 @@ async fn demoted_manager_has_worker_permissions() {
     let leader = cluster.leader().await.unwrap();
     let manager = if leader == 2 { 0 } else { leader };
     let channel = as_node(&stolen, &cluster.machines[manager]).await;
-    let mut raft = RaftClient::new(channel.clone());
+    let raft = RaftClient::new(channel.clone());
     raft.health(HealthRequest {}).await.unwrap();
     cluster.machines[manager].set_role(stolen.node_id(), NodeRole::Worker).await.unwrap();
     eventually("the refusal", async || {
@@ -49,7 +49,7 @@ async fn demoted_manager_has_worker_permissions() {
         let now = cluster.machines[2].identity("")?;
         anyhow::ensure!(now.role() == NodeRole::Manager, "still a worker's");
         let machine = &cluster.machines[manager];
-        let mut raft = RaftClient::new(as_node(&now, machine).await);
+        let raft = RaftClient::new(as_node(&now, machine).await);
         raft.health(HealthRequest {}).await?;
         Ok(())
     })
@@ -68,7 +68,7 @@ async fn removed_node_is_rejected_immediately_with_reason() {
     let status = call(&channel, path, NO_MESSAGE).await.unwrap_err();
     assert_ne!(status.code(), Code::PermissionDenied, "{status}");
     let request = RemoveNodeRequest { key: identity.node_id().to_string(), force: true };
-    let mut control = machine.control().await.unwrap();
+    let control = machine.control().await.unwrap();
     control.remove_node(request).await.unwrap();
     for path in [path, "/swarm.ca.v1.Ca/GetRootCertificate"] {
         eventually("the refusal", async || {

@@ -56,7 +56,7 @@ async fn workers_can_only_call_worker_rpcs() {
 async fn renewal_cannot_change_node_or_role() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     let identity = join(&cluster, NodeRole::Worker).await;
-    let mut client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
+    let client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
     // The request contains neither node ID nor role: both come from the certificate.
     let key = identity::PrivateKey::generate().unwrap();
     let request =
@@ -79,7 +79,7 @@ async fn renewal_cannot_change_node_or_role() {
 async fn certificate_is_not_reissued_for_unknown_key() {
     let cluster = Cluster::new().managers(1).workers(1).start().await.unwrap();
     let identity = join(&cluster, NodeRole::Worker).await;
-    let mut client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
+    let client = CaClient::new(as_node(&identity, &cluster.machines[0]).await);
     let nodes = cluster.machines[0].nodes().await.unwrap();
     let own = identity.node_id().to_string();
     // Tests its own and a new key for every node. Only its own key for its own node is accepted.
@@ -116,7 +116,7 @@ impl Session {
         let register = wire::Register { description: Some(description), ..Default::default() };
         let message = agent_message::Message::Register(register);
         orders.send(wrap(message)).await.unwrap();
-        let mut client = DispatcherClient::new(channel.clone());
+        let client = DispatcherClient::new(channel.clone());
         let received = client.session(ReceiverStream::new(messages)).await;
         Self { orders, received: received.unwrap() }
     }
@@ -228,7 +228,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
     machine.create_service("web", 2).await.unwrap();
     let tasks = cluster.running("web", 2).await.unwrap();
     let identity = join(&cluster, NodeRole::Worker).await;
-    let mut broker = LogBrokerClient::new(as_node(&identity, machine).await);
+    let broker = LogBrokerClient::new(as_node(&identity, machine).await);
     let (lines, messages) = mpsc::channel(16);
     let mut orders = broker.publish(ReceiverStream::new(messages)).await.unwrap();
     // It has no subscription, so it guesses their IDs.
@@ -254,7 +254,7 @@ async fn log_lines_for_tasks_of_other_nodes_are_dropped() {
         keys: vec!["web".to_owned()],
         options: Some(logs::LogOptions::default()),
     };
-    let mut control = machine.control().await.unwrap();
+    let control = machine.control().await.unwrap();
     let mut shown = control.service_logs(request).await.unwrap();
     while let Some(batch) = shown.message().await.unwrap() {
         assert!(batch.lines.iter().all(|line| line.line != b"forged"));

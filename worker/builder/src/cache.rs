@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use image::{ImageStore, LayerPin};
 use oci::Digest;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use background::blocking;
 use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::control::Phase;
 use runtime::{Container, ExitStatus, Step};
 use tokio::sync::watch;

@@ -75,13 +75,11 @@ impl Shared {
     }
 
     pub(crate) fn lock_described_images(&self) -> MutexGuard<'_, watch::Receiver<()>> {
-        let images = self.described_images.lock();
-        images
+        self.described_images.lock()
     }
 
     pub(crate) fn lock_described_volumes(&self) -> MutexGuard<'_, watch::Receiver<()>> {
-        let volumes = self.described_volumes.lock();
-        volumes
+        self.described_volumes.lock()
     }
 
     pub(crate) fn locals(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oci::{Digest, Hasher};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 use crate::Error;
 use crate::documents::Documents;
@@ -208,8 +208,8 @@ impl Arriving {
     fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<u64>> {
         let is_waiting =
             |progress: &mut Arrived| progress.is_complete.is_none() && progress.bytes <= position;
-        let (progress, _) =
-            self.changed.wait_timeout_while(self.progress.lock(), timeout, is_waiting);
+        let mut progress = self.progress.lock();
+        self.changed.wait_while_for(&mut progress, is_waiting, timeout);
         match *progress {
             Arrived { is_complete: Some(true), .. } => Ok(Some(u64::MAX)),
             Arrived { is_complete: Some(false), .. } => {

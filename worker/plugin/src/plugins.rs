@@ -7,7 +7,7 @@ use background::{TaskGroup, blocking};
 use docker_wire::plugin::{Config, Plugin, Privilege, Settings};
 use files::RemoveOnDrop;
 use image_transfer::{ImagePuller, RemotePlugin};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use registry::Credentials;
 use runtime::{ProgramSource, RuntimeOptions};
 use types::id::{OsRandom, RandomSource as _};

@@ -31,7 +31,7 @@ impl VolumeMoves {
         let channel = self.peers.dial(order.from, addr).await.map_err(|error| {
             format!("failed to connect to the source at {addr}: {}", chain(&*error))
         })?;
-        let mut client = VolumeTransferClient::new(channel);
+        let client = VolumeTransferClient::new(channel);
         let response = client.read_volumes(ReadVolumesRequest { move_id: id }).await;
         let mut messages = response.map_err(|status| status.message().to_owned())?;
 

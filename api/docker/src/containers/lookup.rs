@@ -9,7 +9,6 @@ use proto::containers::containers_client::ContainersClient;
 use proto::local::local_containers_client::LocalContainersClient;
 use proto::rpc;
 use serde::Deserialize;
-use tonic::metadata::MetadataValue;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, Origin};
 use types::{Labels, LogDriver, TaskId};
@@ -18,7 +17,6 @@ use worker_api::containers::{Containers, LocalContainer, container_id};
 use crate::Error;
 use crate::api::Parts;
 use crate::request::Request;
-use crate::sessions::Router;
 
 /// Length of a complete container ID.
 const ID_DIGITS: usize = 64;

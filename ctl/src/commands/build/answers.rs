@@ -111,7 +111,7 @@ impl Answers {
             Request::Content(wire::Content { parts })
         };
         for at in 0..self.nodes.len() {
-            let (name, mut node) = self.nodes[at].clone();
+            let (name, node) = self.nodes[at].clone();
             let mut is_found = false;
             let copying = async {
                 let request = wire::ReadStepRequest { key: key.clone() };

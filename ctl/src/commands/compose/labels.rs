@@ -86,7 +86,7 @@ pub(super) async fn has_settings(
     }
     // That hash only covers the keys of networks, volumes and secrets, not what they stand for.
     let mut described = application.connection.container(&old.id)?;
-    let mounts = object::described(&mut described).await?.mounts;
+    let mounts = object::described(&described).await?.mounts;
     let is_mounted = |mount: &Mount| {
         let mut there = mounts
             .iter()

@@ -237,7 +237,7 @@ impl<'a> Plan<'a> {
             return Ok(true);
         }
         let mut container = self.application.connection.container(&old.id)?;
-        let host = object::described(&mut container).await?.host_config;
+        let host = object::described(&container).await?.host_config;
         let mut found = LocalSpec {
             network_mode: NetworkMode::new(&host.network_mode),
             pid_mode: host.pid_mode.parse().unwrap_or_default(),

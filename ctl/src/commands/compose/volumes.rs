@@ -82,7 +82,7 @@ pub(super) async fn inherit(
 
 /// The paths of the mounts in a container, with the names of those that are volumes.
 async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
-    let document = object::described(&mut connection.container(key)?).await?;
+    let document = object::described(&connection.container(key)?).await?;
     let mounts =
         document.mounts.into_iter().map(|mount| (plain_path(&mount.destination), mount.name));
     Ok(mounts.collect())

@@ -21,7 +21,7 @@ pub(crate) async fn run(
 ) -> Result<SessionEnd, Error> {
     // Connected first, so that no output is lost.
     let mut containers = connection.container(id)?;
-    let mut session = Session::attach(&mut containers, options).await?;
+    let mut session = Session::attach(&containers, options).await?;
     session.hide(hidden);
     start(connection, id).await?;
     let result = session.run().await?;

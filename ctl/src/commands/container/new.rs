@@ -141,7 +141,7 @@ impl Image {
     }
 
     async fn pull(&mut self) -> Result<(), Error> {
-        image::pull(&mut self.images, &self.name, self.is_quiet).await
+        image::pull(&self.images, &self.name, self.is_quiet).await
     }
 
     /// Downloads the image if it is missing. Returns whether it did.

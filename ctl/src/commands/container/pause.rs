@@ -41,7 +41,7 @@ impl Unpause {
 
 async fn pause(host: &Host, keys: Vec<String>, is_paused: bool) -> Result<(), Error> {
     let connection = host.connect().await?;
-    each(&connection, keys, Otherwise::Fail, async |mut local, key| {
+    each(&connection, keys, Otherwise::Fail, async |local, key| {
         local.pause(PauseRequest { key, is_paused }).await
     })
     .await

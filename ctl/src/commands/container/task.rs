@@ -30,7 +30,7 @@ pub(crate) struct TaskContainer {
 impl TaskContainer {
     /// Finds the task with this key, if there is one.
     pub(crate) async fn find(connection: &Connection, key: &str) -> Result<Option<Self>, Error> {
-        let document = match described(&mut connection.container(key)?).await {
+        let document = match described(&connection.container(key)?).await {
             Err(Error::Refused(status))
                 if matches!(status.code(), Code::NotFound | Code::Unimplemented) =>
             {

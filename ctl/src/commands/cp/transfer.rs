@@ -29,7 +29,6 @@ pub(super) enum Source {
 }
 
 /// The destination of a copy: an existing directory, or standard output.
-#[expect(clippy::large_enum_variant, reason = "a command has only one")]
 pub(super) enum Sink {
     Stdout,
     Local { directory: PathBuf, keep_owners: bool },

@@ -33,7 +33,7 @@ pub(super) async fn check(
         let of_tasks = match &view.job {
             Some(job) => failed_job(&service, job),
             None if view.running_tasks < view.desired_tasks => {
-                let tasks = tasks(&mut control, &service, known).await?;
+                let tasks = tasks(&control, &service, known).await?;
                 tasks.map(|tasks| missing_tasks(&service, counts, &tasks))
             }
             None => None,
@@ -45,7 +45,7 @@ pub(super) async fn check(
             .chain(ignored_share(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
-            && let Some(tasks) = tasks(&mut control, &service, known).await?
+            && let Some(tasks) = tasks(&control, &service, known).await?
         {
             let service = service.clone();
             users.push(volumes::User { service, tasks });

@@ -15,7 +15,6 @@ use crate::flags::list::{ListFlags, help};
 use crate::flags::node::NodesFlags;
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human;
-use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 7] = [
     shown("Repository", "REPOSITORY"),

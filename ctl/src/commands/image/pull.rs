@@ -58,7 +58,7 @@ impl Pull {
             names = names_of_tags.filter_map(Result::ok).collect();
         }
         for name in names {
-            let pulled = download(&mut images, &name, &json, self.quiet).await?;
+            let pulled = download(&images, &name, &json, self.quiet).await?;
             self.platform.check_image(&connection, &name.to_string()).await?;
             self.done(&name, &pulled)?;
         }

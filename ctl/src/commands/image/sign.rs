@@ -43,7 +43,7 @@ impl Sign {
         let Some(digest) = image.digest().or(first) else {
             return Err(Error::Failed(format!("No such image: {image}")));
         };
-        output::line(sign(&mut images, &key, &image, digest, None).await?)?;
+        output::line(sign(&images, &key, &image, digest, None).await?)?;
         Ok(())
     }
 }

@@ -16,7 +16,6 @@ use crate::flags::filter::{Filters, checked};
 use crate::flags::list::{ListFlags, help};
 use crate::output::format::{Column, Row, hidden, labels, row, shown};
 use crate::output::natural;
-use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 9] = [
     shown("ID", "NETWORK ID"),

@@ -39,7 +39,7 @@ impl Prune {
         }
         if self.node.key().is_some() {
             let connection = self.node.connect(host).await?;
-            return self.prune_local(&mut connection.local_networks()?).await;
+            return self.prune_local(&connection.local_networks()?).await;
         }
         let mut scopes = Scopes::connect(host).await?;
         // Managers of earlier versions refuse the other filters, and nothing may be removed by then. Otherwise,

@@ -102,7 +102,7 @@ impl Scopes {
                     .to_owned(),
             )
         };
-        self.local.as_mut().ok_or_else(remote)
+        self.local.as_ref().ok_or_else(remote)
     }
 
     /// The networks of the local node, including the predefined ones.

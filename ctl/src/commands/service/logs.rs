@@ -14,7 +14,6 @@ use types::{Node, Task, Timestamp};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
-use crate::output::task_list::truncate;
 
 /// Fetch the logs of a service or task
 #[derive(Args, Debug)]

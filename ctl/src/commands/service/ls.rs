@@ -14,7 +14,7 @@ use crate::flags::list::{ListFlags, help};
 use crate::flags::parse::port;
 use crate::output::format::{Column, Row, is_default_table, row, shown};
 use crate::output::natural;
-use crate::output::task_list::{truncate, without_digest};
+use crate::output::task_list::without_digest;
 
 const COLUMNS: [Column; 6] = [
     shown("ID", "ID"),

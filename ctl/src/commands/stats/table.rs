@@ -10,7 +10,6 @@ use types::id::short_id;
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human::{memory, size};
 use crate::output::natural;
-use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 10] = [
     shown("ID", "CONTAINER ID"),

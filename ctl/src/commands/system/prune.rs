@@ -23,7 +23,6 @@ use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 use crate::output;
 use crate::output::human;
-use crate::output::task_list::truncate;
 
 /// Maximum number of names of each kind before the confirmation.
 const NAMES_MAX: usize = 20;

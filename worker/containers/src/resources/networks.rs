@@ -38,8 +38,7 @@ impl Shared {
     }
 
     fn reported(&self) -> MutexGuard<'_, BTreeMap<TaskId, BTreeSet<NetworkId>>> {
-        let reported = self.reported_networks.lock();
-        reported
+        self.reported_networks.lock()
     }
 
     /// Reports each change once, although a user and the controller can adjust a container at the same time.

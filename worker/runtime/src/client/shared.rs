@@ -40,9 +40,7 @@ impl Shared {
 
     /// Notes that a container has another parent cgroup.
     pub(super) fn note_parent(&self, parent: String) {
-        // The set is complete after each change.
-        let parents = self.other_parents.lock();
-        parents.insert(parent);
+        self.other_parents.lock().insert(parent);
     }
 
     /// Reads a value for each container, by ID, from the parent cgroups of all of them.

@@ -121,13 +121,14 @@ pub fn unsupporting_manager<'a>(
 /// The feature level that managers need to store this spec without losing a part of it.
 #[must_use]
 pub fn required_level(spec: &ServiceSpec) -> u32 {
+    let settings = spec.settings();
     highest([
         (JOB_LEVEL, spec.mode.is_job()),
         (DEPENDENCY_LEVEL, !spec.depends_on.is_empty()),
-        (RELEASE_LEVEL, !spec.update_steps().is_empty()),
-        (RELEASE_LEVEL, spec.autoscale().is_some()),
-        (RELEASE_LEVEL, spec.rebalances()),
-        (ROUTE_LEVEL, spec.has_routes()),
+        (RELEASE_LEVEL, !settings.update_steps.is_empty()),
+        (RELEASE_LEVEL, settings.autoscale.is_some()),
+        (RELEASE_LEVEL, settings.rebalances),
+        (ROUTE_LEVEL, !settings.routes.is_empty()),
         (task_level(&spec.task), true),
     ])
 }

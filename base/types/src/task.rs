@@ -1,10 +1,15 @@
 //! Tasks: each runs one container of a service on one node.
 
+mod loss;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::loss::{
+    CONTAINER_LOST, CONTAINER_MISSING, lost_container_error, missing_container_error,
+};
 use crate::constraint::Constraint;
 use crate::container_spec::{Mount, MountKind};
 use crate::network::{NetworkAttachment, NetworkAttachmentSpec, PublishedPort};
@@ -19,12 +24,6 @@ use crate::{
 
 /// Delay between restart attempts if the spec does not set one, as in Swarm.
 pub const RESTART_DELAY_DEFAULT: Duration = Duration::from_secs(5);
-
-/// Start of the error of a task whose container has disappeared, as all do when their machine restarts.
-pub const CONTAINER_MISSING: &str = "No such container";
-
-/// Start of the error of a task whose shim has disappeared, and with it the container.
-pub const CONTAINER_LOST: &str = "the container was lost";
 
 /// A single attempt to run a container. A restart creates a new task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,10 +127,10 @@ impl Task {
         self.job_iteration.is_some() && (self.desired_state == TaskState::Running || has_completed)
     }
 
-    /// True if its end says nothing about its spec, because it has ended with its machine.
+    /// True if the container has disappeared, for example with a restart of its machine. Such an
+    /// end does not show that the spec is faulty.
     pub fn was_lost(&self) -> bool {
-        let causes = [CONTAINER_MISSING, CONTAINER_LOST];
-        causes.iter().any(|cause| self.status.err.contains(cause))
+        loss::is_loss(&self.status.err)
     }
 
     /// True if its node must reserve resources for it: it is assigned and has not ended.

@@ -153,6 +153,27 @@ impl ControlApi {
         proposed.await.map_err(Error::from_propose)
     }
 
+    /// Proposes the actions that `plan` derives from the current state, and returns the value that
+    /// came with them. If an object has changed in the meantime, `plan` is called again, at most
+    /// [`STALE_RETRIES_MAX`] times. An error of `plan` is final. Without actions, nothing is written.
+    pub(crate) async fn propose_with_retries<T>(
+        &self,
+        plan: impl Fn() -> Result<(Vec<Action>, T), Error>,
+    ) -> Result<T, Error> {
+        let mut retries = 0;
+        loop {
+            let (actions, value) = plan()?;
+            if actions.is_empty() {
+                return Ok(value);
+            }
+            match self.propose(actions).await {
+                Ok(_) => return Ok(value),
+                Err(Error::Stale { .. }) if retries < STALE_RETRIES_MAX => retries += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     /// The user of a change, for the audit log.
     pub(crate) fn record(&self) -> EventRecord {
         EventRecord { author: self.author.as_deref().cloned(), events: vec![] }

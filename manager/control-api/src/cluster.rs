@@ -11,7 +11,6 @@ use store::{Action, Object};
 use types::cluster::RootRotation;
 use types::{Cluster, ClusterId, ClusterSpec, Meta, NodeRole, Timestamp};
 
-use crate::api::STALE_RETRIES_MAX;
 use crate::{ControlApi, Error};
 
 /// The cluster without its private keys, and without join tokens if the caller may not see them.
@@ -116,16 +115,12 @@ impl ControlApi {
         &self,
         change: impl Fn(&mut Cluster) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut tries = 0;
-        loop {
+        self.propose_with_retries(move || {
             let mut cluster = Cluster::clone(&*self.stored_cluster()?);
-            let result = change(&mut cluster)?;
-            match self.propose(vec![Action::Update(Object::from(cluster))]).await {
-                Ok(_) => return Ok(result),
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
-        }
+            let value = change(&mut cluster)?;
+            Ok((vec![Action::Update(Object::from(cluster))], value))
+        })
+        .await
     }
 
     pub(crate) fn stored_cluster(&self) -> Result<Arc<Cluster>, Error> {

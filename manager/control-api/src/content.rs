@@ -65,24 +65,27 @@ impl ControlApi {
 
     /// The key that encrypts secrets in the store. Creates the key if necessary.
     pub(crate) async fn store_key(&self) -> Result<StoreKey, Error> {
-        let mut tries = 0;
         loop {
             let stored = self.stored_cluster()?;
             if !stored.content_key.is_empty() {
                 return StoreKey::try_from(stored.content_key.bytes()).map_err(Error::Seal);
             }
-            let mut key = StoreKey::generate().map_err(Error::Seal)?;
-            let cluster = Cluster {
-                content_key: SecretBytes::new(std::mem::take(&mut *key)),
-                ..Cluster::clone(&*stored)
-            };
-            let action = Action::Update(Object::from(cluster));
-            match self.propose(vec![action]).await {
-                Ok(_) => {}
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
+            self.propose_with_retries(|| Ok((self.key_creation()?, ()))).await?;
         }
+    }
+
+    /// The action that gives the cluster its key for secrets, unless another request was faster.
+    fn key_creation(&self) -> Result<Vec<Action>, Error> {
+        let stored = self.stored_cluster()?;
+        if !stored.content_key.is_empty() {
+            return Ok(vec![]);
+        }
+        let mut key = StoreKey::generate().map_err(Error::Seal)?;
+        let cluster = Cluster {
+            content_key: SecretBytes::new(std::mem::take(&mut *key)),
+            ..Cluster::clone(&*stored)
+        };
+        Ok(vec![Action::Update(Object::from(cluster))])
     }
 
     pub(crate) async fn create_content<Id: ContentKind>(

@@ -6,7 +6,6 @@ use orchestrator::{Calendar, active_runs, has_failed, next_run};
 use store::{Action, Object, State};
 use types::{Service, Timestamp};
 
-use crate::api::STALE_RETRIES_MAX;
 use crate::{ControlApi, Error, key};
 
 /// The runs of a job.
@@ -26,8 +25,7 @@ impl ControlApi {
     /// # Errors
     /// Fails if the service is not a job, or if its schedule forbids a run while another one is active.
     pub async fn run_job(&self, key: &str) -> Result<Arc<Service>, Error> {
-        let mut tries = 0;
-        loop {
+        let written = self.propose_with_retries(|| {
             let state = self.state();
             let service = key::service(&state, key)?;
             let name = &service.spec.name;
@@ -41,12 +39,9 @@ impl ControlApi {
                 )));
             };
             let changed = Service { job_status: Some(status), ..Service::clone(service) };
-            match self.propose(vec![Action::Update(Object::from(changed))]).await {
-                Ok(_) => return self.stored_service(service.id),
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
-        }
+            Ok((vec![Action::Update(Object::from(changed))], service.id))
+        });
+        self.stored_service(written.await?)
     }
 }
 

@@ -38,13 +38,8 @@ impl ControlApi {
         let source = spec.config_from.as_ref();
         if source.is_some_and(|name| state.network_by_name(name).is_none()) {
             validate::network_spec(&spec)?;
-            if self.check_level(NODE_CONFIG_LEVEL)? {
-                self.change_cluster(|cluster| {
-                    cluster.feature_level = cluster.feature_level.max(NODE_CONFIG_LEVEL);
-                    Ok(())
-                })
-                .await?;
-            }
+            // The swarm has no network with this name, so each node must have its own configuration.
+            self.require_level(NODE_CONFIG_LEVEL).await?;
         }
         let (network, warnings) = self.new_network(&self.state(), spec)?;
         let id = network.id;

@@ -15,7 +15,6 @@ use types::{
     Version,
 };
 
-use crate::api::STALE_RETRIES_MAX;
 use crate::{ControlApi, Error, key, validate};
 
 /// Maximum number of tasks in the transaction that removes their node. The removal of the node and
@@ -79,12 +78,11 @@ impl ControlApi {
         spec: NodeSpec,
     ) -> Result<NodeView, Error> {
         validate::node_spec(&spec)?;
-        let mut tries = 0;
-        loop {
+        self.propose_with_retries(|| {
             let state = self.state();
             let node = key::node(&state, id.as_str(), self.status.self_id())?;
             if node.meta.version != version {
-                return Err(stale(id));
+                return Err(Error::Stale { object: format!("node {id}") });
             }
             let mut actions = vec![];
             if node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
@@ -97,14 +95,10 @@ impl ControlApi {
             let mut changed = Node::clone(node);
             changed.spec = spec.clone();
             actions.push(Action::Update(Object::from(changed)));
-            match self.propose(actions).await {
-                Ok(_) => return self.get_node(id.as_str()),
-                // The cluster changed during a demotion, so check again. A changed node is detected
-                // above.
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
-        }
+            Ok((actions, ()))
+        })
+        .await?;
+        self.get_node(id.as_str())
     }
 
     /// Returns what the update of a node would do. Its warnings name the services that would stay down.
@@ -137,31 +131,9 @@ impl ControlApi {
             found => found?.node.id,
         };
         self.wait_for_release(id).await;
-        let mut tries = 0;
-        loop {
-            let state = self.state();
-            let node = key::node(&state, id.as_str(), self.status.self_id())?;
-            check_removal(node, force)?;
-            let mut cluster = Cluster::clone(state.cluster().ok_or(Error::NotReady)?);
-            if !force {
-                lost_volumes::record(&mut cluster, &state, node)?;
-            }
-            lost_images::record(&mut cluster, &state, node);
-            let live = live_tasks(&state, id);
-            let now = self.system.now();
-            if live.len() > ORPHANS_MAX {
-                self.propose(orphan(&live[..ORPHANS_MAX], now)).await?;
-                continue;
-            }
-            let mut actions = vec![revoke(cluster, id, now)];
-            actions.extend(orphan(&live, now));
-            let version = Some(node.meta.version);
-            actions.push(Action::Remove { id: ObjectId::Node(id), version });
-            match self.propose(actions).await {
-                Ok(_) => break,
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
+        let mut is_removed = false;
+        while !is_removed {
+            is_removed = self.propose_with_retries(|| self.removal_step(id, force)).await?;
         }
         // The scheduler can assign tasks until the node is removed, but not afterward.
         loop {
@@ -172,6 +144,28 @@ impl ControlApi {
             self.propose(orphan(&remaining[..remaining.len().min(ORPHANS_MAX)], self.system.now()))
                 .await?;
         }
+    }
+
+    /// The next transaction of the removal of a node, and whether that transaction removes it. If the
+    /// node has more tasks than fit into one transaction, earlier ones only mark tasks as orphaned.
+    fn removal_step(&self, id: NodeId, force: bool) -> Result<(Vec<Action>, bool), Error> {
+        let state = self.state();
+        let node = key::node(&state, id.as_str(), self.status.self_id())?;
+        check_removal(node, force)?;
+        let mut cluster = Cluster::clone(state.cluster().ok_or(Error::NotReady)?);
+        if !force {
+            lost_volumes::record(&mut cluster, &state, node)?;
+        }
+        lost_images::record(&mut cluster, &state, node);
+        let live = live_tasks(&state, id);
+        let now = self.system.now();
+        if live.len() > ORPHANS_MAX {
+            return Ok((orphan(&live[..ORPHANS_MAX], now), false));
+        }
+        let mut actions = vec![revoke(cluster, id, now)];
+        actions.extend(orphan(&live, now));
+        actions.push(Action::Remove { id: ObjectId::Node(id), version: Some(node.meta.version) });
+        Ok((actions, true))
     }
 
     /// Waits until the leader has removed the Raft member of a demoted node, so that users can remove
@@ -269,10 +263,6 @@ fn check_removal(node: &Node, force: bool) -> Result<(), Error> {
         )));
     }
     Ok(())
-}
-
-fn stale(id: NodeId) -> Error {
-    Error::Stale { object: format!("node {id}") }
 }
 
 fn live_tasks(state: &State, node: NodeId) -> Vec<Arc<Task>> {

@@ -27,13 +27,19 @@ pub struct VolumeMoveView {
 }
 
 impl ControlApi {
-    /// Starts to move a volume, with those that its tasks need on the same node. Returns the ID of the move, or
-    /// that of one that already does this. An empty `from` selects the only node with the volume, and an empty
-    /// `to` the suitable node with the fewest tasks.
+    /// Starts to move a volume, together with the volumes that its tasks need on the same node.
+    /// Returns the ID of the new move, or of a running move that does the same. Without `from`, the
+    /// source is the only node with the volume. Without `to`, the target is the suitable node with
+    /// the fewest tasks.
     ///
     /// # Errors
     /// Fails if a node is not ready, or a task could not follow the volume.
-    pub async fn move_volume(&self, volume: &str, from: &str, to: &str) -> Result<u64, Error> {
+    pub async fn move_volume(
+        &self,
+        volume: &str,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<u64, Error> {
         if !is_valid_volume_name(volume) {
             let problem = format!(
                 "{volume:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
@@ -73,7 +79,8 @@ impl ControlApi {
     /// # Errors
     /// Fails if there is no such move.
     pub async fn cancel_volume_move(&self, volume: &str, from: &str) -> Result<u64, Error> {
-        let request = MoveRequest { volume, from: self.optional_node(from)?, to: None };
+        let from = self.optional_node(Some(from).filter(|key| !key.is_empty()))?;
+        let request = MoveRequest { volume, from, to: None };
         // A concurrent switch conflicts in the version of the cluster, so only one of both decides.
         self.change_cluster(|cluster| {
             let mut moves = cluster.volume_moves.iter();
@@ -117,10 +124,8 @@ impl ControlApi {
         Ok(scheduler::movable_volumes(&state, node))
     }
 
-    fn optional_node(&self, key: &str) -> Result<Option<NodeId>, Error> {
-        if key.is_empty() {
-            return Ok(None);
-        }
+    fn optional_node(&self, key: Option<&str>) -> Result<Option<NodeId>, Error> {
+        let Some(key) = key else { return Ok(None) };
         Ok(Some(key::node(&self.state(), key, self.status.self_id())?.id))
     }
 }
@@ -168,7 +173,7 @@ mod tests {
         });
         fixture.act(Action::Update(cluster.into())).await;
         fixture.node_state(2, NodeState::Down).await;
-        let error = fixture.api.move_volume("db", "", "n3").await.unwrap_err();
+        let error = fixture.api.move_volume("db", None, Some("n3")).await.unwrap_err();
         let expected = "waits for node n2, which is down";
         assert!(error.to_string().ends_with(expected), "{error}");
     }

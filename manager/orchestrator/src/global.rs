@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use types::Node;
+use types::constraint::all_match;
 use types::node::{Availability, NodeState};
+use types::{Node, Service};
 
 use crate::held::Views;
 use crate::replicated::{fill, remove};
 use crate::service_context::{ServiceContext, SlotState, is_valid};
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
-use crate::supervise::supervise;
+use crate::supervise::{Replacement, supervise};
 
 /// Plans a global service.
 pub(crate) fn plan(
@@ -25,7 +26,9 @@ pub(crate) fn plan(
         let slot = slots.remove(&key).unwrap_or_default();
         match eligibility(view, node) {
             Eligibility::Unfit => stop(view, &slot, plan),
-            Eligibility::Paused => supervise(views.of(&slot), key, &slot, false, plan),
+            Eligibility::Paused => {
+                supervise(views.of(&slot), key, &slot, Replacement::Forbidden, plan)
+            }
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
                 fill(views.of(&slot), key, &slot, plan);
             }
@@ -55,8 +58,15 @@ pub(crate) enum Eligibility {
     Unfit,
 }
 
+/// Whether a global service has a slot on this node: the node is neither down nor drained, and
+/// meets the constraints.
+#[must_use]
+pub fn has_slot_on(service: &Service, node: &Node) -> bool {
+    is_valid(node) && all_match(&service.spec.task.placement.constraints, node)
+}
+
 pub(crate) fn eligibility(view: &ServiceContext<'_>, node: &Node) -> Eligibility {
-    if !is_valid(node) || !view.revision.fits(node) {
+    if !has_slot_on(view.service, node) {
         return Eligibility::Unfit;
     }
     match node.spec.availability {

@@ -13,7 +13,7 @@ use crate::revision::is_on_ingress;
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::{Slot, has_ended_badly, has_no_node};
-use crate::supervise::supervise;
+use crate::supervise::{Replacement, supervise};
 use crate::update::{self, RunningSince};
 
 /// The service as if it had the spec that works, with a spec version of at most `latest`.
@@ -112,7 +112,7 @@ impl<'v, 's> Views<'v, 's> {
             if refreshed.contains(key) || gives_way {
                 update::replace(view, *key, slot, plan);
             } else if !postponed.contains(key) {
-                supervise(view, *key, slot, true, plan);
+                supervise(view, *key, slot, Replacement::Allowed, plan);
             }
         }
     }

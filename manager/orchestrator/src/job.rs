@@ -15,7 +15,7 @@ use crate::replicated::{fill, remove};
 use crate::service_context::{ServiceContext, SlotState};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
-use crate::supervise::supervise;
+use crate::supervise::{Replacement, supervise};
 use crate::{restart, slot};
 
 /// Maximum number of tasks to create in a plan. The next plan follows at once.
@@ -154,7 +154,7 @@ fn plan_replicated(
         if leave_earlier_runs(view, slot, plan) {
             leaving.insert(*key);
         } else if view.slot_state(slot) == SlotState::Live {
-            supervise(view, *key, slot, true, plan);
+            supervise(view, *key, slot, Replacement::Allowed, plan);
             active += u64::from(!has_settled(slot));
         }
     }
@@ -193,11 +193,11 @@ fn plan_global(
         }
         match eligibility(view, node) {
             Eligibility::Unfit => stop(view, &slot, plan),
-            Eligibility::Paused => supervise(view, key, &slot, false, plan),
+            Eligibility::Paused => supervise(view, key, &slot, Replacement::Forbidden, plan),
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
                 fill(view, key, &slot, plan);
             }
-            Eligibility::Fit => supervise(view, key, &slot, true, plan),
+            Eligibility::Fit => supervise(view, key, &slot, Replacement::Allowed, plan),
         }
     }
     for slot in slots.values() {

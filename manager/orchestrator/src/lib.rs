@@ -73,6 +73,7 @@ pub use autoscaler::Autoscaler;
 pub use calendar::{Calendar, InvalidSchedule};
 pub use enforcer::Enforcer;
 pub use error_rates::ErrorRates;
+pub use global::has_slot_on;
 pub use job::{active_runs, has_failed, next_run};
 pub use job_starter::JobStarter;
 pub use orchestrator::Orchestrator;

@@ -15,7 +15,7 @@ use crate::batch;
 use crate::held::{self, Views};
 use crate::service_context::{ServiceContext, SlotState, is_misplaced, is_valid};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::supervise::supervise;
+use crate::supervise::{Replacement, supervise};
 use crate::update::RunningSince;
 use crate::work_queue::{Scope, WorkQueue};
 use crate::{global, job, replicated, slot, trial, update};
@@ -47,10 +47,11 @@ impl Planner for Orchestrator {
             Object::Service(service) => {
                 self.queue.mark_service(service.id);
                 self.mark_dependents(&service.spec.name);
-                for (side, is_current) in [(&change.old, false), (&change.new, true)] {
-                    if let Some(service) = side.as_ref().and_then(Object::as_service) {
-                        self.note_dependencies(service, is_current);
-                    }
+                if let Some(old) = change.old.as_ref().and_then(Object::as_service) {
+                    self.remove_dependent(old);
+                }
+                if let Some(new) = change.new.as_ref().and_then(Object::as_service) {
+                    self.add_dependent(new);
                 }
                 if change.new.is_some() && service.rebalancing.is_active() {
                     self.moving.insert(service.id);
@@ -100,7 +101,7 @@ impl Planner for Orchestrator {
         self.unchecked.extend(state.services_of_tasks());
         for service in state.services() {
             self.unchecked.insert(service.id);
-            self.note_dependencies(service, true);
+            self.add_dependent(service);
             if service.rebalancing.is_active() {
                 self.moving.insert(service.id);
             }
@@ -227,20 +228,24 @@ impl Orchestrator {
         }
     }
 
-    /// Adds the service to those that wait for its dependencies, or removes it.
-    fn note_dependencies(&mut self, service: &Service, is_dependent: bool) {
-        if service.spec.depends_on.is_empty() {
-            return;
-        }
+    /// Registers a service as a dependent of each service for which it waits.
+    fn add_dependent(&mut self, service: &Service) {
         for dependency in &service.spec.depends_on {
             let name = dependency.service.to_lowercase();
-            if is_dependent {
-                self.dependents.entry(name).or_default().insert(service.id);
-            } else if let Some(dependents) = self.dependents.get_mut(&name) {
+            self.dependents.entry(name).or_default().insert(service.id);
+        }
+    }
+
+    fn remove_dependent(&mut self, service: &Service) {
+        for dependency in &service.spec.depends_on {
+            let name = dependency.service.to_lowercase();
+            if let Some(dependents) = self.dependents.get_mut(&name) {
                 dependents.remove(&service.id);
+                if dependents.is_empty() {
+                    self.dependents.remove(&name);
+                }
             }
         }
-        self.dependents.retain(|_, dependents| !dependents.is_empty());
     }
 
     fn mark_dependents(&mut self, name: &str) {
@@ -265,7 +270,7 @@ impl Orchestrator {
         let ended = !before.is_terminal() && after.is_terminal();
         let continues_move = self.moving.contains(&new.service_id) || is_misplaced(new);
         if ended || continues_move || old.desired_state != new.desired_state {
-            self.queue.mark_slot(slot_key.0, slot_key.1);
+            self.queue.mark_slot(new.service_id, SlotKey::of(new));
         } else if old.status.err != new.status.err {
             self.advanced.insert(slot_key);
         }
@@ -334,7 +339,7 @@ fn supervise_slots(
         return false;
     }
     for (key, slot) in &slots {
-        supervise(&view, *key, slot, true, plan);
+        supervise(&view, *key, slot, Replacement::Allowed, plan);
     }
     true
 }

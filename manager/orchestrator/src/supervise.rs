@@ -18,13 +18,20 @@ const PREDECESSOR_WAIT_MIN: Duration = Duration::from_secs(60);
 /// Time in which a node kills a container after its grace period, and reports that.
 const KILL_MAX: Duration = Duration::from_secs(15);
 
-/// Plans a slot that is not being updated. `may_replace` is false if no new task may be created,
-/// which is the case on paused nodes of a global service.
+/// Whether a task that has ended or lost its node gets a replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    Allowed,
+    /// The slot belongs to a paused or disconnected node of a global service.
+    Forbidden,
+}
+
+/// Plans a slot that is not being updated.
 pub(crate) fn supervise(
     view: &ServiceContext<'_>,
     key: SlotKey,
     slot: &Slot<'_>,
-    may_replace: bool,
+    replacement: Replacement,
     plan: &mut ServicePlan<'_>,
 ) {
     if moving::plan(view, key, slot, plan) {
@@ -55,7 +62,7 @@ pub(crate) fn supervise(
     for other in live.iter().filter(|task| task.id != kept.id) {
         let is_needed = serves_until(view, other, kept);
         if is_needed && has_ended_on_its_own(other) {
-            actions.extend(replace(view, key, slot, other, may_replace, plan));
+            actions.extend(replace(view, key, slot, other, replacement, plan));
         } else if is_superfluous(view, other, kept) {
             actions.push(desire(other, end_of(view, other, kept)));
         } else if is_needed && other.desired_state == TaskState::Ready {
@@ -72,7 +79,7 @@ pub(crate) fn supervise(
         actions.extend(drain::finish(view, key, slot, old, kept, plan));
     }
     if !view.can_continue(kept) {
-        actions.extend(replace(view, key, slot, kept, may_replace, plan));
+        actions.extend(replace(view, key, slot, kept, replacement, plan));
     } else if kept.desired_state == TaskState::Ready {
         actions.extend(release(view, key, slot, kept, plan));
     }
@@ -135,7 +142,7 @@ fn replace(
     key: SlotKey,
     slot: &Slot<'_>,
     task: &Task,
-    may_replace: bool,
+    replacement: Replacement,
     plan: &mut ServicePlan<'_>,
 ) -> Vec<Action> {
     let on_its_own = has_ended_on_its_own(task);
@@ -149,7 +156,7 @@ fn replace(
         }
     }
     let mut actions = vec![view.cancel(slot, task)];
-    if !may_replace || (on_its_own && !restart::is_allowed(slot, task)) {
+    if replacement == Replacement::Forbidden || (on_its_own && !restart::is_allowed(slot, task)) {
         return actions;
     }
     let waits = if on_its_own {

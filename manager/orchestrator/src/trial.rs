@@ -7,6 +7,7 @@ mod steps;
 use std::collections::BTreeMap;
 
 use types::deployment::Rollout;
+use types::service::labels::Settings;
 use types::trial::{Side, Trial, TrialState, Verdict};
 use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp, Version};
@@ -51,7 +52,7 @@ pub(crate) fn plan(
     }
     let replicas = view.service.spec.mode.replicas().unwrap_or_default();
     let keys = plan_stable(view, trial, &stable, running_since, plan);
-    let steps = view.service.spec.update_steps();
+    let Settings { update_steps: steps, max_error_rate, .. } = view.service.spec.settings();
     let wanted = steps::candidates(trial, &steps, replicas);
     let candidates = fill_candidates(view, trial, keys, wanted, candidates, plan);
     keep_candidates(view, &candidates, running_since, plan);
@@ -65,10 +66,13 @@ pub(crate) fn plan(
         completed_at: Timestamp::default(),
         message,
     };
-    if react_to_failures(view, trial, wanted, &candidates, &status(String::new()), plan) {
+    // The error rate only counts while the candidates have the share of the step.
+    let limit = max_error_rate.filter(|_| trial.has_reached_step());
+    let verdict = limit.map(|limit| trial.requests.verdict(limit));
+    if react_to_failures(view, trial, wanted, &candidates, verdict, &status(String::new()), plan) {
         return;
     }
-    let candidates = count(view, wanted, &candidates);
+    let candidates = summarize(view, wanted, max_error_rate, &candidates);
     let next = steps::next(trial, &steps, &candidates, view.now);
     if let Some(at) = steps::end(next, &steps).filter(|at| *at > view.now) {
         plan.wake(at);
@@ -87,6 +91,7 @@ fn react_to_failures(
     trial: Trial,
     wanted: usize,
     candidates: &Slots<'_>,
+    verdict: Option<Verdict>,
     status: &UpdateStatus,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
@@ -95,14 +100,8 @@ fn react_to_failures(
         && update::exceeds_ratio(view.update_config(), failed.len(), wanted)
     {
         update::fail(view, status, first, plan);
-    } else if verdict(view, trial) == Some(Verdict::Bad) {
-        let (new, stable) = trial.requests.error_rates();
-        let cause = format!(
-            "{} {new:.1}% of {} requests to new tasks (stable: {stable:.1}%)",
-            update::ERROR_RATE_CAUSE,
-            trial.requests.candidate
-        );
-        update::fail_because(view, status, &cause, plan);
+    } else if verdict == Some(Verdict::Bad) {
+        update::fail_because(view, status, &update::error_rate_cause(trial.requests), plan);
     } else if let Some(task) = candidates.values().find_map(|slot| given_up(view, trial, slot)) {
         // No step could end without it.
         let message =
@@ -118,12 +117,6 @@ fn react_to_failures(
         service.trial = Some(Trial { state: TrialState::Paused, share: 0, ..trial });
     }
     plan.service.is_some()
-}
-
-/// The verdict on the candidates of the present step, if their error rate is limited.
-fn verdict(view: &ServiceContext<'_>, trial: Trial) -> Option<Verdict> {
-    let limit = view.service.spec.max_error_rate().filter(|_| trial.has_reached_step())?;
-    Some(trial.requests.verdict(limit))
 }
 
 /// Keeps all replicas running with the stable spec. Returns their slots.
@@ -210,7 +203,13 @@ fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
     })
 }
 
-fn count(view: &ServiceContext<'_>, wanted: usize, slots: &Slots<'_>) -> Candidates {
+/// Describes the candidates in these slots for the decision about the step.
+fn summarize(
+    view: &ServiceContext<'_>,
+    wanted: usize,
+    max_error_rate: Option<f64>,
+    slots: &Slots<'_>,
+) -> Candidates {
     let missing: Vec<_> = slots.values().filter(|slot| !runs(view, slot)).collect();
     let mut newest = missing.iter().filter_map(|slot| slot.newest());
     let obstacle = match newest.find(|task| !task.status.err.is_empty()) {
@@ -222,7 +221,7 @@ fn count(view: &ServiceContext<'_>, wanted: usize, slots: &Slots<'_>) -> Candida
     };
     Candidates {
         wanted,
-        are_judged: view.service.spec.max_error_rate().is_some(),
+        are_judged: max_error_rate.is_some(),
         are_running: slots.len() == wanted && missing.is_empty(),
         obstacle,
     }

@@ -7,6 +7,7 @@
 //! tasks.
 
 mod failure;
+mod message;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,16 +17,14 @@ use types::deployment::{Effect, Event, Outcome, Rollout, Working};
 use types::update::{FailureAction, UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp};
 
-pub(crate) use self::failure::{ERROR_RATE_CAUSE, fail, fail_because, usable_previous};
+pub(crate) use self::failure::{fail, fail_because, usable_previous};
+pub(crate) use self::message::error_rate_cause;
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitored_at};
 use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
-use crate::supervise::supervise;
-
-/// Separates the status message from the task for which the update waits.
-const WAITING: &str = "; waiting for ";
+use crate::supervise::{Replacement, supervise};
 
 /// Plans the filled slots of a service that is not paused, and the status of its update.
 pub(crate) fn plan(
@@ -42,7 +41,7 @@ pub(crate) fn plan(
         if begins.contains(key) {
             replace(view, *key, slot, plan);
         } else if !postponed.contains(key) {
-            supervise(view, *key, slot, true, plan);
+            supervise(view, *key, slot, Replacement::Allowed, plan);
         }
     }
 }
@@ -250,16 +249,9 @@ fn complete(
     plan: &mut ServicePlan<'_>,
 ) {
     let (state, message) = if view.is_rolling_back() {
-        (UpdateState::RollbackCompleted, "rollback completed")
+        (UpdateState::RollbackCompleted, message::rollback_completed(&status.message))
     } else {
-        (UpdateState::Completed, "update completed")
-    };
-    // Failed tasks stay visible, but nothing else shows an error rate.
-    let message = match status.message.split_once(ERROR_RATE_CAUSE) {
-        Some((_, rates)) if view.is_rolling_back() => {
-            format!("{message} {ERROR_RATE_CAUSE}{rates}")
-        }
-        _ => message.to_owned(),
+        (UpdateState::Completed, "update completed".to_owned())
     };
     let status =
         UpdateStatus { state, completed_at: view.now, message, started_at: status.started_at };
@@ -284,12 +276,11 @@ fn report_waiting(
     progress: &UpdateProgress<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let base = status.message.split(WAITING).next().unwrap_or_default();
-    let message = match (progress.waiting, view.update_obstacle()) {
-        (Some(task), _) => format!("{base}{WAITING}{}: {}", task.name(), task.status.err),
-        (None, Some(reason)) => format!("{base}; {reason}"),
-        (None, None) => base.to_owned(),
+    let reason = match progress.waiting {
+        Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
+        None => view.update_obstacle(),
     };
+    let message = message::with_waiting(&status.message, reason.as_deref());
     if message != status.message {
         set_status(view, UpdateStatus { message, ..status.clone() }, plan);
     }

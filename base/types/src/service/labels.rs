@@ -1,4 +1,8 @@
-//! Settings of a service that Docker has no field for. They are labels, which every client writes and keeps.
+//! Settings of a service that Docker has no field for. They are stored as labels, which every
+//! client writes and keeps.
+//!
+//! The control API rejects invalid values, but an earlier version may have stored one for another
+//! program. Such a value has no effect: it is read like a missing label.
 
 use std::time::Duration;
 
@@ -20,6 +24,7 @@ pub const REBALANCE: &str = "swarm.rebalance";
 
 const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
 
+/// The keys of all labels that are settings.
 pub const ALL: [&str; 7] = [
     ROUTE,
     UPDATE_LISTEN_TIMEOUT,
@@ -54,8 +59,34 @@ fn boolean(text: &str) -> Result<bool, String> {
     parsed.map_err(|_| "it must be true or false".to_owned())
 }
 
-/// Invalid values, which earlier versions may have stored for other programs, have no effect.
+/// All settings in the labels of a service. The methods of [`ServiceSpec`] with the same names
+/// describe them, and parse only their own label.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub routes: Vec<Route>,
+    pub listen_timeout: Duration,
+    pub update_steps: Vec<Step>,
+    pub update_matches: Vec<Match>,
+    pub max_error_rate: Option<f64>,
+    pub autoscale: Option<Autoscale>,
+    pub rebalances: bool,
+}
+
 impl ServiceSpec {
+    /// Parses all settings at once, for a plan or a validation that needs several of them.
+    #[must_use]
+    pub fn settings(&self) -> Settings {
+        Settings {
+            routes: self.routes(),
+            listen_timeout: self.listen_timeout(),
+            update_steps: self.update_steps(),
+            update_matches: self.update_matches(),
+            max_error_rate: self.max_error_rate(),
+            autoscale: self.autoscale(),
+            rebalances: self.rebalances(),
+        }
+    }
+
     /// The steps of its trials; empty if updates have no trial.
     #[must_use]
     pub fn update_steps(&self) -> Vec<Step> {
@@ -73,18 +104,21 @@ impl ServiceSpec {
         self.setting(AUTOSCALE, Autoscale::parse)
     }
 
-    /// Whether its tasks move without a request.
+    /// Whether the rebalancer moves its tasks without a request of a user.
     #[must_use]
     pub fn rebalances(&self) -> bool {
         self.setting(REBALANCE, boolean) == Some(true)
     }
 
+    /// The conditions under which a request reaches the candidates of a trial, whatever their
+    /// share.
     #[must_use]
     pub fn update_matches(&self) -> Vec<Match> {
         self.setting(UPDATE_MATCH, trial::matches).unwrap_or_default()
     }
 
-    /// In percentage points above the rate of the stable tasks.
+    /// The limit for the error rate of candidates, in percentage points above that of the stable
+    /// tasks.
     #[must_use]
     pub fn max_error_rate(&self) -> Option<f64> {
         self.setting(UPDATE_MAX_ERROR_RATE, trial::error_rate)
@@ -104,6 +138,8 @@ impl ServiceSpec {
         }
     }
 
+    /// Whether the service has a route. All routes must be parsed for this, because a single
+    /// invalid one makes the whole label ineffective.
     #[must_use]
     pub fn has_routes(&self) -> bool {
         !self.routes().is_empty()

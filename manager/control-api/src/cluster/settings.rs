@@ -1,12 +1,10 @@
 //! Updates the settings of the cluster, the unlock key and the data encryption keys.
 
-use store::{Action, Object};
 use types::certificate::AcmeAccount;
 use types::feature_level::cluster_level;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
 
-use crate::api::STALE_RETRIES_MAX;
 use crate::{ClusterView, ControlApi, Error, validate};
 
 /// Changes to the cluster.
@@ -34,17 +32,16 @@ impl ControlApi {
             account = self.register(spec, version).await?;
         }
         let new_key = new_unlock_key()?;
-        let mut tries = 0;
-        loop {
-            let mut cluster = plan(&*self.stored_cluster()?, &update, &new_key)?;
-            cluster.acme_account = account.clone().or(cluster.acme_account);
-            match self.propose(vec![Action::Update(Object::from(cluster))]).await {
-                Ok(_) => return self.cluster(),
-                // If there are new settings, `plan` compares the version that the user read.
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
+        self.change_cluster(|cluster| {
+            // If there are new settings, `plan` compares the version that the user read.
+            *cluster = plan(cluster, &update, &new_key)?;
+            if account.is_some() {
+                cluster.acme_account.clone_from(&account);
             }
-        }
+            Ok(())
+        })
+        .await?;
+        self.cluster()
     }
 
     /// Registers at a changed ACME authority, so that a wrong address fails the request, and records its terms.

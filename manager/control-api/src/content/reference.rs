@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use store::{Kind, State};
-use types::secret::ContentVersion;
+use types::secret::Content;
 use types::{ConfigId, SecretId, ServiceSpec};
 
+use super::ContentKind;
 use crate::{Error, Invalid};
 
 /// Resolves the references of a spec. Version 0 selects the newest version, and the ID `MIN` the object
@@ -27,11 +28,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         };
         let secret = secret.ok_or_else(|| not_found(Kind::Secret, name))?;
         reference.secret_id = secret.id;
-        check_name("secret", name, &secret.spec.name)?;
-        let newest = secret.newest();
-        let has_driver = secret.spec.driver.is_some();
-        let version = &mut reference.version;
-        resolve_version("secret", name, version, newest, has_driver, &secret.versions)?;
+        reference.version = resolve_version::<SecretId>(secret, name, reference.version)?;
     }
     let mut configs = container.configs.clone();
     for reference in &mut configs {
@@ -42,10 +39,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         };
         let config = config.ok_or_else(|| not_found(Kind::Config, name))?;
         reference.config_id = config.id;
-        check_name("config", name, &config.spec.name)?;
-        let newest = config.newest();
-        let version = &mut reference.version;
-        resolve_version("config", name, version, newest, false, &config.versions)?;
+        reference.version = resolve_version::<ConfigId>(config, name, reference.version)?;
     }
     if secrets != container.secrets || configs != container.configs {
         let container = &mut Arc::make_mut(&mut spec.task).container;
@@ -59,7 +53,7 @@ fn not_found(kind: Kind, name: &str) -> Error {
     Error::NotFound { kind, key: name.to_owned() }
 }
 
-fn check_name(kind: &str, given: &str, stored: &str) -> Result<(), Error> {
+fn check_name(kind: Kind, given: &str, stored: &str) -> Result<(), Error> {
     if given == stored {
         return Ok(());
     }
@@ -71,22 +65,24 @@ fn check_name(kind: &str, given: &str, stored: &str) -> Result<(), Error> {
     )))
 }
 
-fn resolve_version(
-    kind: &str,
+/// Checks a reference with this name and version against the secret or config that it selects.
+/// Returns the number of the version.
+fn resolve_version<Id: ContentKind>(
+    content: &Content<Id>,
     name: &str,
-    version: &mut u64,
-    newest: u64,
-    has_driver: bool,
-    versions: &[ContentVersion],
-) -> Result<(), Error> {
-    if *version == 0 {
-        *version = newest;
+    requested: u64,
+) -> Result<u64, Error> {
+    let kind = Id::KIND;
+    check_name(kind, name, &content.spec.name)?;
+    let newest = content.newest();
+    let version = if requested == 0 { newest } else { requested };
+    let exists = content.versions.iter().any(|known| known.number == version);
+    // A secret with a driver has no stored versions.
+    let has_driver = kind == Kind::Secret && content.spec.driver.is_some();
+    if exists || has_driver && version == newest {
+        return Ok(version);
     }
-    let exists = versions.iter().any(|known| known.number == *version);
-    if exists || has_driver && *version == newest {
-        return Ok(());
-    }
-    let versions: Vec<_> = versions.iter().map(|version| version.number.to_string()).collect();
+    let versions: Vec<_> = content.versions.iter().map(|known| known.number.to_string()).collect();
     Err(Error::Invalid(Invalid::new(
         format!("ContainerSpec.{kind}s[{name:?}].Version"),
         format!(

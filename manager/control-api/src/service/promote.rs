@@ -8,7 +8,6 @@ use types::deployment::Outcome;
 use types::stack::STACK_LABEL;
 use types::trial::TrialState;
 
-use crate::api::STALE_RETRIES_MAX;
 use crate::{ControlApi, Error, key};
 
 impl ControlApi {
@@ -59,18 +58,13 @@ impl ControlApi {
         read: Vec<Arc<Service>>,
         skips_all: bool,
     ) -> Result<Vec<Arc<Service>>, Error> {
-        let mut tries = 0;
-        loop {
+        self.propose_with_retries(|| {
             let state = self.state();
             let actions = read.iter().map(|service| self.promotion(&state, service, skips_all));
-            match self.propose(actions.collect::<Result<_, _>>()?).await {
-                Ok(_) => {
-                    return read.iter().map(|service| self.stored_service(service.id)).collect();
-                }
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
-        }
+            Ok((actions.collect::<Result<Vec<_>, Error>>()?, ()))
+        })
+        .await?;
+        read.iter().map(|service| self.stored_service(service.id)).collect()
     }
 
     fn promotion(&self, state: &State, read: &Service, skips_all: bool) -> Result<Action, Error> {

@@ -8,7 +8,6 @@ use types::rebalance::Rebalancing;
 use types::update::UpdateOrder;
 use types::{NodeId, Service, ServiceId, Timestamp};
 
-use crate::api::STALE_RETRIES_MAX;
 use crate::{ControlApi, Error, key};
 
 /// The expected result of a rebalancing.
@@ -51,17 +50,15 @@ impl ControlApi {
     }
 
     async fn request_moves(&self, id: ServiceId) -> Result<(), Error> {
-        let mut tries = 0;
-        while let Some(mut service) =
-            self.state().service(id).map(|service| Service::clone(service))
-        {
+        self.propose_with_retries(|| {
+            let state = self.state();
+            // A service that was removed in the meantime needs no moves.
+            let Some(stored) = state.service(id) else { return Ok((vec![], ())) };
+            let mut service = Service::clone(stored);
             service.rebalancing = service.rebalancing.requested();
-            match self.propose(vec![Action::Update(service.into())]).await {
-                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
-                result => return result.map(drop),
-            }
-        }
-        Ok(())
+            Ok((vec![Action::Update(service.into())], ()))
+        })
+        .await
     }
 }
 

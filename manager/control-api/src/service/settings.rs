@@ -1,12 +1,14 @@
 //! Checks the settings of routes, trials, autoscaling and rebalancing against a service and the nodes.
 
 use store::State;
+use types::autoscale::Autoscale;
 use types::feature_level::{RELEASE_LEVEL, ROUTE_LEVEL, supports};
 use types::network::{PublishMode, PublishedPort};
 use types::node::NodeState;
 use types::service::labels::{
-    self, AUTOSCALE, REBALANCE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+    self, AUTOSCALE, REBALANCE, ROUTE, Settings, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
 };
+use types::trial::Step;
 use types::update::UpdateOrder;
 use types::{Service, ServiceSpec, cpus};
 
@@ -20,19 +22,25 @@ pub(crate) fn check(
     service: &Service,
 ) -> Result<(), Error> {
     let spec = &service.spec;
+    let settings = spec.settings();
+    let has_routes = !settings.routes.is_empty();
     for (key, value) in &spec.labels {
         // An earlier version may have stored the label for another program.
         let is_known = stored.is_some_and(|stored| stored.spec.labels.get(key) == Some(value));
         let problem = match key.as_str() {
-            ROUTE if spec.has_routes() => crate::route::check::routes(state, stored, service),
-            _ if needs_route(key, spec) && !spec.has_routes() => {
+            ROUTE if has_routes => crate::route::check::routes(state, stored, service),
+            _ if needs_route(key, &settings) && !has_routes => {
                 Some("it needs a route (--route), because only proxies see requests".to_owned())
             }
-            UPDATE_STEPS if !spec.update_steps().is_empty() => {
-                mode(spec).or_else(|| steps(service)).or_else(|| returns_visitors(stored?, service))
+            UPDATE_STEPS if !settings.update_steps.is_empty() => mode_problem(spec)
+                .or_else(|| steps_problem(service))
+                .or_else(|| returns_visitors(stored?, service, &settings.update_steps)),
+            AUTOSCALE if settings.autoscale.is_some() => {
+                mode_problem(spec).or_else(|| autoscale_problem(spec, settings.autoscale?))
             }
-            AUTOSCALE if spec.autoscale().is_some() => mode(spec).or_else(|| autoscale(spec)),
-            REBALANCE if spec.rebalances() => mode(spec).or_else(|| rebalance(spec)),
+            REBALANCE if settings.rebalances => {
+                mode_problem(spec).or_else(|| rebalance_problem(spec))
+            }
             _ if is_known => None,
             _ => labels::check(key, value).err(),
         };
@@ -48,28 +56,30 @@ pub(crate) fn check(
     {
         check_nodes(state, RELEASE_LEVEL)?;
     }
-    if starts(|service| service.spec.has_routes()) {
+    if has_routes && !stored.is_some_and(|stored| stored.spec.has_routes()) {
         check_nodes(state, ROUTE_LEVEL)?;
     }
     Ok(())
 }
 
-fn needs_route(key: &str, spec: &ServiceSpec) -> bool {
+/// Whether the setting in the label `key` only works with requests that pass a proxy.
+fn needs_route(key: &str, settings: &Settings) -> bool {
     match key {
-        UPDATE_STEPS => spec.update_steps().iter().any(|step| step.shadow > 0),
-        UPDATE_MATCH => !spec.update_matches().is_empty(),
-        UPDATE_MAX_ERROR_RATE => spec.max_error_rate().is_some(),
-        AUTOSCALE => spec.autoscale().is_some_and(|autoscale| autoscale.nano_rps > 0),
+        UPDATE_STEPS => settings.update_steps.iter().any(|step| step.shadow > 0),
+        UPDATE_MATCH => !settings.update_matches.is_empty(),
+        UPDATE_MAX_ERROR_RATE => settings.max_error_rate.is_some(),
+        AUTOSCALE => settings.autoscale.is_some_and(|autoscale| autoscale.nano_rps > 0),
         _ => false,
     }
 }
 
-fn mode(spec: &ServiceSpec) -> Option<String> {
+fn mode_problem(spec: &ServiceSpec) -> Option<String> {
     let problem = || format!("the mode must be replicated, not {}", spec.mode.as_str());
     spec.mode.replicas().is_none().then(problem)
 }
 
-fn steps(service: &Service) -> Option<String> {
+/// The reason why stable tasks and candidates of this service cannot run side by side.
+fn steps_problem(service: &Service) -> Option<String> {
     let spec = &service.spec;
     let ports = &service.spec.endpoint.ports;
     if let Some(port) = ports.iter().find(|port| port.mode == PublishMode::Host) {
@@ -86,6 +96,7 @@ fn steps(service: &Service) -> Option<String> {
             mount.source
         ));
     }
+    // The remaining checks compare the two sides, which only exist during a trial.
     service.open_trial()?;
     let mut networks = service.stable_spec().task.networks.iter();
     if networks.any(|old| spec.task.networks.iter().all(|new| new.target != old.target)) {
@@ -104,10 +115,10 @@ fn steps(service: &Service) -> Option<String> {
     ))
 }
 
-/// Other steps must not send the visitors back after a complete switch.
-fn returns_visitors(stored: &Service, changed: &Service) -> Option<String> {
+/// Once the candidates have all visitors, changed steps must not send any back to the stable tasks.
+/// Returns the problem if they would.
+fn returns_visitors(stored: &Service, changed: &Service, steps: &[Step]) -> Option<String> {
     let trial = changed.open_trial().filter(|trial| trial.share == 100)?;
-    let steps = changed.spec.update_steps();
     let mut remaining = steps.iter().skip(usize::from(trial.passed_steps));
     let is_lower = steps != stored.spec.update_steps() && remaining.any(|step| step.share < 100);
     is_lower.then(|| {
@@ -116,8 +127,7 @@ fn returns_visitors(stored: &Service, changed: &Service) -> Option<String> {
     })
 }
 
-fn autoscale(spec: &ServiceSpec) -> Option<String> {
-    let settings = spec.autoscale()?;
+fn autoscale_problem(spec: &ServiceSpec, settings: Autoscale) -> Option<String> {
     let limit = spec.task.resources.limits.nano_cpus;
     if settings.max > REPLICAS_MAX {
         return Some(format!("max can be at most {REPLICAS_MAX}"));
@@ -132,7 +142,7 @@ fn autoscale(spec: &ServiceSpec) -> Option<String> {
     Some(format!("volume {volume} is local, so tasks on other nodes would not have its data"))
 }
 
-fn rebalance(spec: &ServiceSpec) -> Option<String> {
+fn rebalance_problem(spec: &ServiceSpec) -> Option<String> {
     if let Some(mount) = spec.task.lasting_data() {
         return Some(format!("tasks with data in {} never move", mount.source));
     }
@@ -140,7 +150,8 @@ fn rebalance(spec: &ServiceSpec) -> Option<String> {
     interrupts.then(|| "rebalancing needs the update order start-first (--update-order)".to_owned())
 }
 
-/// Nodes of earlier versions ignore shares and routes, and report no load.
+/// Fails if a node that is not down lacks this feature level. Nodes of earlier versions ignore
+/// shares and routes, and report no load.
 pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
     let mut nodes = state
         .nodes()

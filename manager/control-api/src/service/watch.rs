@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use orchestrator::is_up_to_date;
+use orchestrator::{has_slot_on, is_up_to_date};
 use store::{Change, Event, Object, State, Watch};
 use tokio::time::Instant;
-use types::constraint::all_match;
-use types::node::{Availability, NodeState};
+use types::node::Availability;
 use types::service::ServiceMode;
 use types::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
@@ -183,11 +182,7 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
 fn has_slot(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     !matches!(service.spec.mode, ServiceMode::Global {})
-        || node.is_some_and(|node| {
-            node.status.state != NodeState::Down
-                && node.spec.availability != Availability::Drain
-                && all_match(&service.spec.task.placement.constraints, node)
-        })
+        || node.is_some_and(|node| has_slot_on(service, node))
 }
 
 /// True if updates skip the task: those of global services keep the tasks of paused nodes.

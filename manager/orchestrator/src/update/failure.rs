@@ -11,8 +11,6 @@ use crate::held::has_started_on_data;
 use crate::service_context::ServiceContext;
 use crate::service_plan::ServicePlan;
 
-pub(crate) const ERROR_RATE_CAUSE: &str = "due to errors in";
-
 /// Pauses the update or starts a rollback.
 pub(crate) fn fail(
     view: &ServiceContext<'_>,

@@ -29,7 +29,7 @@ pub fn extract<R: Read>(tar: &mut TarReader<R>, tree: Tree, what: &str) -> Resul
         buffer: vec![0; BUFFER_BYTES],
     };
     let extracted = extraction.run();
-    // Also after an error: new directories have no modes until then.
+    // The tree is also finished after an error, because new directories only get their modes then.
     extracted.and(extraction.tree.finish())
 }
 
@@ -45,7 +45,7 @@ struct Extraction<'a, R> {
 impl<R: Read> Extraction<'_, R> {
     fn run(&mut self) -> Result<(), Error> {
         while let Some(mut entry) = self.tar.next_entry()? {
-            let is_owned = self.tree.keeps_owners();
+            let keeps_owners = self.tree.keeps_owners();
             let is_plain = matches!(entry.kind, Kind::File | Kind::Directory);
             let is_exact = self.tree.is_exact();
             // Docker does not escape names in layers and copies.
@@ -58,9 +58,9 @@ impl<R: Read> Extraction<'_, R> {
             entry.xattrs.retain(|name, _| {
                 is_plain && is_exact && xattrs::is_of_file(name)
                     || is_plain && name.starts_with(b"user.")
-                    || is_owned && entry.kind == Kind::File && name == b"security.capability"
+                    || keeps_owners && entry.kind == Kind::File && name == b"security.capability"
             });
-            if !is_owned && entry.kind == Kind::File {
+            if !keeps_owners && entry.kind == Kind::File {
                 entry.mode &= !SET_ID_BITS;
             }
             self.entry(&entry)?;

@@ -1,8 +1,19 @@
 //! Copies a directory in passes, each of which transfers only the changes since the previous one.
 //!
-//! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Programs may change the
-//! files during a pass. After a pass during which none does, the copy is equal, and so is its [`fingerprint`].
-//! The receiver reads each new or changed file again, and compares all of its blocks with the tags of the sender.
+//! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Files are
+//! compared in blocks of 64 KiB, each by a tag. The receiver reads every block of a new or changed
+//! file back from its disk, and fails if the tag differs from the sender's.
+//!
+//! Programs may change the files during a pass. After a pass during which no file changes, the copy
+//! equals the directory, and both have the same [`fingerprint`]. In this example, a program changes
+//! the second block of `db` and removes `old` between two passes:
+//!
+//! ```text
+//! pass 1   Begin, Create (root), Create db, block 0 with data, block 1 with data, size,
+//!          Create old, size, End
+//! pass 2   Begin, Create (root), Update db, block 0 without data, block 1 with data, size,
+//!          Remove old, End
+//! ```
 
 mod blocks;
 mod frame;
@@ -57,7 +68,8 @@ fn add(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io:
     Ok(())
 }
 
-/// Sockets belong to the programs that have created them.
+/// Whether files of this type are copied. A socket is useless without the program that listens on
+/// it.
 fn is_copied(kind: FileType) -> bool {
     !matches!(kind, FileType::Socket | FileType::Unknown)
 }

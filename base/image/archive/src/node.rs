@@ -71,7 +71,8 @@ impl Node {
         self.kind() == FileType::Directory
     }
 
-    /// Opens a regular file for reading. Others are an error, because opening a device can have effects.
+    /// Opens a regular file for reading. Fails for other types, because opening a device can have
+    /// effects.
     pub fn open_file(&self, descriptors: &Descriptors) -> io::Result<File> {
         if self.kind() != FileType::RegularFile {
             return Err(io::ErrorKind::InvalidInput.into());
@@ -100,7 +101,8 @@ impl Node {
         }
     }
 
-    /// Whether it belongs to a file system with state of the kernel, whose files have no end or block.
+    /// Whether the file belongs to a file system with state of the kernel, where reading can block
+    /// or never end.
     pub fn is_of_kernel(&self) -> io::Result<bool> {
         Ok(KERNEL_FILE_SYSTEMS.contains(&self.file_system()?))
     }

@@ -26,10 +26,10 @@ use attributes::{attributes, exact_attributes, is_opaque, record};
 const BLOCK_BYTES: u64 = 512;
 /// Content of larger files is not copied to the buffer.
 const SMALL_BYTES: u64 = 64 << 10;
-/// Total size of the holes from which a file is written as a sparse one, because some programs cannot
-/// read these.
+/// A file whose holes have at least this total size is written as a sparse file. The size is large,
+/// because some programs cannot read sparse entries.
 const HOLES_BYTES_MIN: u64 = 16 << 20;
-/// The same for an exact archive: one block of most file systems.
+/// Replaces [`HOLES_BYTES_MIN`] in an exact archive: one block of most file systems.
 const EXACT_HOLES_BYTES_MIN: u64 = 4096;
 /// Hides a file of lower layers in the archive of a layer.
 const WHITEOUT: &[u8] = b".wh.";
@@ -138,14 +138,14 @@ impl<W: Write> Packer<W> {
             let bytes: usize = names.iter().map(|name| size_of_val(name) + name.len()).sum();
             self.names_bytes += bytes;
             for names in names.chunks(small::FILES_MAX) {
-                let mut read = if self.is_layer && depth <= small::DEPTH_MAX {
+                let mut small_files = if self.is_layer && depth <= small::DEPTH_MAX {
                     small::read(directory, names, self.ids).into_iter()
                 } else {
                     Vec::new().into_iter()
                 };
                 for name in names {
                     let path = child_path(path, name);
-                    match read.next().flatten() {
+                    match small_files.next().flatten() {
                         Some(file) => self.small_file(&path, &file)?,
                         None => self.child(&path, name, directory, depth)?,
                     }
@@ -279,7 +279,7 @@ impl<W: Write> Packer<W> {
         self.pad(data)
     }
 
-    /// Writes exactly so many bytes of a file, also if it becomes shorter or longer.
+    /// Writes exactly `size` bytes of a file, even if it has become shorter or longer.
     fn bytes(&mut self, file: &mut File, size: u64) -> io::Result<()> {
         let mut content = file.take(size);
         let written = if size <= SMALL_BYTES {
@@ -301,7 +301,7 @@ impl<W: Write> Packer<W> {
         self.marker(&[parent, WHITEOUT, name].concat())
     }
 
-    /// Completes the last block after so many bytes.
+    /// Fills the last block of content that has `size` bytes with zeroes.
     fn pad(&mut self, size: u64) -> io::Result<()> {
         let zeroes = [0; BLOCK_BYTES as usize];
         let missing = size.next_multiple_of(BLOCK_BYTES) - size;

@@ -71,6 +71,13 @@ struct Finish {
     modified_at: Option<ModifiedAt>,
 }
 
+/// Treatment of directories that do not exist on the way to an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Missing {
+    Create,
+    Stop,
+}
+
 /// Something in the place of a parent directory.
 enum Obstacle {
     Link(Vec<u8>),
@@ -135,7 +142,7 @@ impl Tree {
 
     /// Extracts to a directory below the root. Returns false if it does not exist.
     pub fn start_at(&mut self, names: &[&[u8]]) -> Result<bool, Error> {
-        let exists = self.walk(names, false)?;
+        let exists = self.walk(names, Missing::Stop)?;
         self.start = self.open.iter().map(|(name, _)| name.clone()).collect();
         Ok(exists)
     }
@@ -143,7 +150,7 @@ impl Tree {
     /// Changes to the directory `names` and creates missing ones. Symbolic links lead to directories
     /// below the root, as in a chroot.
     pub fn enter(&mut self, names: &[&[u8]]) -> Result<(), Error> {
-        self.walk_from_start(names, true).map(drop)
+        self.walk_from_start(names, Missing::Create).map(drop)
     }
 
     /// Whether a name in the directory `parents` is a symbolic link to a directory below the root. Changes the
@@ -155,7 +162,7 @@ impl Tree {
         }
         let mut names = parents.to_vec();
         names.push(name);
-        self.walk_from_start(&names, false)
+        self.walk_from_start(&names, Missing::Stop)
     }
 
     /// Whether the current directory is the one that receives the entries.
@@ -163,15 +170,16 @@ impl Tree {
         self.open.len() == self.start.len()
     }
 
-    fn walk_from_start(&mut self, names: &[&[u8]], create: bool) -> Result<bool, Error> {
+    fn walk_from_start(&mut self, names: &[&[u8]], missing: Missing) -> Result<bool, Error> {
         let start = Arc::clone(&self.start);
         let names: Vec<&[u8]> =
-            { start.iter().map(Vec::as_slice) }.chain(names.iter().copied()).collect();
-        self.walk(&names, create)
+            start.iter().map(Vec::as_slice).chain(names.iter().copied()).collect();
+        self.walk(&names, missing)
     }
 
-    /// Returns false if the directory does not exist and must not be created.
-    fn walk(&mut self, names: &[&[u8]], create: bool) -> Result<bool, Error> {
+    /// Changes to the directory `names` below the root. Returns false if it does not exist and must
+    /// not be created.
+    fn walk(&mut self, names: &[&[u8]], missing: Missing) -> Result<bool, Error> {
         let common = self.leave(names);
         // Starts with the last name, so that the names of a link can be added in front.
         let mut left: Vec<Cow<'_, [u8]>> =
@@ -193,7 +201,7 @@ impl Tree {
             }
             let fd = match self.open_directory(&name) {
                 Ok(fd) => fd,
-                Err(Errno::NOENT) if create => self.make_directory(&name, false)?,
+                Err(Errno::NOENT) if missing == Missing::Create => self.make_directory(&name)?,
                 Err(Errno::NOENT) => return Ok(false),
                 Err(Errno::NOTDIR | Errno::LOOP) => match self.obstacle(&name)? {
                     // Another program has replaced a directory of the archive.
@@ -209,11 +217,11 @@ impl Tree {
                         left.extend(names.map(|name| name.to_vec().into()));
                         continue;
                     }
-                    Obstacle::Whiteout if create => {
+                    Obstacle::Whiteout if missing == Missing::Create => {
                         self.clear(&name)?;
-                        self.make_directory(&name, true)?
+                        self.make_opaque_directory(&name)?
                     }
-                    Obstacle::File if create => {
+                    Obstacle::File if missing == Missing::Create => {
                         let reason = "is not a directory and another entry lies below it";
                         return Err(self.bad_entry(&self.path_of(&name), reason));
                     }
@@ -226,7 +234,8 @@ impl Tree {
         Ok(true)
     }
 
-    /// Leaves the directories that are not on the way to `names`. Returns the number of the others.
+    /// Leaves the directories that are not on the way to `names`. Returns the number of directories
+    /// that stay open.
     fn leave(&mut self, names: &[&[u8]]) -> usize {
         let open = self.open.iter().zip(names);
         let common = open.take_while(|((open, _), name)| open == *name).count();
@@ -307,12 +316,16 @@ impl Tree {
     }
 
     /// Creates a directory that the archive does not list, or not yet.
-    fn make_directory(&mut self, name: &[u8], hides_lower: bool) -> Result<OwnedFd, Error> {
+    fn make_directory(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
         let fd = self.new_directory(name).map_err(|e| self.failed("create a directory in", e))?;
-        if hides_lower {
-            self.set_opaque(fd.as_fd())?;
-        }
         self.finish_later(self.path_of(name), IMPLIED_DIRECTORY_MODE, None)?;
+        Ok(fd)
+    }
+
+    /// Creates a directory in the place of a whiteout. It must hide the lower layers too.
+    fn make_opaque_directory(&mut self, name: &[u8]) -> Result<OwnedFd, Error> {
+        let fd = self.make_directory(name)?;
+        self.set_opaque(fd.as_fd())?;
         Ok(fd)
     }
 

@@ -142,8 +142,8 @@ pub struct Refused<'a> {
 /// Receives all requests that are refused, except those beyond a rate limit.
 pub type DenialObserver = Arc<dyn Fn(Refused<'_>) + Send + Sync>;
 
-/// The rules and everything else that decides about a request. Every front end asks it by the name
-/// of the operation.
+/// The rules and everything else that decides about a request. Every front end calls it with the
+/// name of the operation.
 pub struct Policy {
     rules: HashMap<&'static str, &'static [Caller]>,
     tls: Tls,
@@ -191,14 +191,14 @@ impl Policy {
             return Err(Denial::TooMany);
         }
         let forwarded = request.headers_mut().remove(FORWARD_KEY);
-        let question = decision::AccessRequest {
+        let access = decision::AccessRequest {
             operation,
             rules: &self.rules,
             own_cluster: self.tls.identity().map(|identity| identity.cluster_id()),
             now: Timestamp::now(),
             registry: &*self.registry,
         };
-        let origin = question.decide(direct, forwarded.as_ref());
+        let origin = access.decide(direct, forwarded.as_ref());
         if let (Err(denial), Some(observer)) = (&origin, &self.observer) {
             observer(Refused { operation, origin: &direct, denial, headers: request.headers() });
         }

@@ -24,11 +24,11 @@ impl<S, I> Connection<S, I> {
         &self.info
     }
 
-    /// Fails after the list has closed the connection. A server that only sends never notices that
-    /// otherwise.
+    /// Fails after the list has closed the connection. Without this check, a server that only sends
+    /// would never notice.
     fn check_open(&self) -> io::Result<()> {
         match &self.guard {
-            Some(guard) if guard.line().was_closed() => {
+            Some(guard) if guard.state().was_closed() => {
                 Err(io::ErrorKind::ConnectionAborted.into())
             }
             Some(_) | None => Ok(()),
@@ -51,7 +51,7 @@ impl<S: AsyncRead + Unpin, I: Unpin> AsyncRead for Connection<S, I> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let guard = self.guard.as_ref();
-        if guard.is_some_and(|guard| guard.line().is_closed(cx.waker())) {
+        if guard.is_some_and(|guard| guard.state().is_closed(cx.waker())) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buf)

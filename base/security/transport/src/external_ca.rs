@@ -75,18 +75,18 @@ struct SignRequest<'a> {
     profile: &'a str,
     hosts: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    subject: Option<AskSubject>,
+    subject: Option<RequestedSubject>,
 }
 
 #[derive(Serialize)]
-struct AskSubject {
+struct RequestedSubject {
     #[serde(rename = "CN")]
     common_name: String,
-    names: Vec<AskName>,
+    names: Vec<RequestedName>,
 }
 
 #[derive(Serialize)]
-struct AskName {
+struct RequestedName {
     #[serde(rename = "O")]
     organization: String,
     #[serde(rename = "OU")]
@@ -128,9 +128,9 @@ impl ExternalCa<'_> {
             certificate_request: csr_pem,
             profile: self.profile,
             hosts,
-            subject: Some(AskSubject {
+            subject: Some(RequestedSubject {
                 common_name: node_id,
-                names: vec![AskName { organization: subject.cluster_id.to_string(), unit }],
+                names: vec![RequestedName { organization: subject.cluster_id.to_string(), unit }],
             }),
         };
         self.post(tls, &sign_request).await
@@ -166,8 +166,8 @@ impl ExternalCa<'_> {
         &self,
         what: impl Future<Output = Result<T, ExternalError>>,
     ) -> Result<T, ExternalError> {
-        let late = |_| ExternalError::Timeout { url: self.url.to_owned() };
-        timeout(REQUEST_TIMEOUT, what).await.map_err(late)?
+        let timed_out = |_| ExternalError::Timeout { url: self.url.to_owned() };
+        timeout(REQUEST_TIMEOUT, what).await.map_err(timed_out)?
     }
 
     async fn connect(
@@ -228,7 +228,8 @@ impl ExternalCa<'_> {
     }
 }
 
-/// The certificate in a response, or the reason why there is none.
+/// The certificate in a response. The error is the end of a message that starts with the HTTP
+/// status.
 fn certificate(body: &[u8]) -> Result<String, String> {
     let response: SignResponse =
         serde_json::from_slice(body).map_err(|error| format!(", invalid response: {error}"))?;

@@ -25,6 +25,7 @@ pub(crate) struct Bucket {
     burst: f64,
     /// Tokens added per second.
     per_second: f64,
+    /// Available tokens at the time `at`.
     left: f64,
     at: Instant,
 }
@@ -38,11 +39,11 @@ impl Bucket {
     /// Takes a token if one is available.
     pub(crate) fn take(&mut self, now: Instant) -> bool {
         self.refill(now);
-        let is_there = self.left >= 1.0;
-        if is_there {
+        let has_token = self.left >= 1.0;
+        if has_token {
             self.left -= 1.0;
         }
-        is_there
+        has_token
     }
 
     /// Time until a token is available.

@@ -29,7 +29,8 @@ impl Blocks {
         }
     }
 
-    /// Sends the blocks that differ from those `before`, and the size. Returns those that the receiver has then.
+    /// Sends the blocks of a file and then its size. Blocks that equal those in `before` are sent
+    /// without data. Returns the blocks that the receiver has afterwards.
     pub(super) fn send(
         &mut self,
         file: &File,
@@ -39,7 +40,8 @@ impl Blocks {
     ) -> io::Result<Box<[Block]>> {
         let size = u64::try_from(stat.st_size).unwrap_or_default();
         let has_holes = u64::try_from(stat.st_blocks).unwrap_or_default() * 512 < size;
-        // A long write sets the time of the file at its start. This call waits for its end, which reading does not.
+        // A long write sets the time of the file when it starts. Seeking data waits for the end of
+        // such a write, whereas reading does not.
         next_data(file, 0)?;
         let mut before = before.iter().peekable();
         let mut blocks = Vec::new();
@@ -77,7 +79,7 @@ impl Blocks {
     }
 }
 
-/// Overwrites the data.
+/// Computes the tag of a block. Overwrites `data` with its ciphertext.
 fn tag(key: &LessSafeKey, data: &mut [u8]) -> [u8; 16] {
     let nonce = Nonce::assume_unique_for_key([0; 12]);
     let sealed = key.seal_in_place_separate_tag(nonce, Aad::empty(), data);
@@ -86,7 +88,7 @@ fn tag(key: &LessSafeKey, data: &mut [u8]) -> [u8; 16] {
     tag
 }
 
-/// The first offset from `offset` on that is not in a hole; the highest number if there is none.
+/// The first offset from `offset` on that is not in a hole; `u64::MAX` if there is none.
 fn next_data(file: &File, offset: u64) -> io::Result<u64> {
     match rustix::fs::seek(file, SeekFrom::Data(offset)) {
         Ok(start) => Ok(start),

@@ -1,4 +1,5 @@
-//! The format of a pass. Numbers have 8 bytes with the lowest one first, and texts start with their length.
+//! The format of a pass. Numbers have 8 bytes in little-endian order, and texts start with their
+//! length.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -55,7 +56,7 @@ impl Frame {
     }
 }
 
-/// A block of a file. Those of holes are missing.
+/// A block of a file. Holes have no blocks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Block {
     pub(super) offset: u64,
@@ -87,7 +88,8 @@ pub(super) fn put_size(out: &mut impl Write, size: u64) -> io::Result<()> {
 
 /// The next part of a file.
 pub(super) enum Part<'a> {
-    /// `data` is `None` if the block is unchanged. `length` is at most that of the buffer.
+    /// `data` is `None` if the block is unchanged. `length` never exceeds the buffer that
+    /// [`get_part`] receives.
     Block {
         block: Block,
         length: usize,

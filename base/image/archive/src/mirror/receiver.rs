@@ -1,4 +1,5 @@
-//! Applies passes to a directory that no other program uses. No change leaves it.
+//! Applies passes to a directory that no other program uses. No pass can change files outside of
+//! this directory.
 
 use std::io::{self, ErrorKind, Read};
 use std::panic::resume_unwind;
@@ -60,18 +61,20 @@ impl Creator {
             match Frame::read(input).map_err(|error| unreadable(&self.what, error))? {
                 Frame::Begin(key) => queue.push(Step::Begin(key))?,
                 Frame::Create(entry) if entry.kind == Kind::File => {
-                    let name = self.enter(&entry.path)?.1;
-                    queue.push(Step::Open(self.tree.file(name)?, entry, Some(0)))?;
+                    let (_, name) = self.enter(&entry.path)?;
+                    let file = self.tree.file(name)?;
+                    queue.push(Step::Open { file, entry, size: Some(0) })?;
                     self.content(input, &mut queue)?;
                 }
                 Frame::Create(entry) => self.create_other(&entry)?,
                 Frame::Update(entry) => {
-                    let name = self.enter(&entry.path)?.1;
-                    queue.push(Step::Open(self.tree.existing_file(name)?, entry, None))?;
+                    let (_, name) = self.enter(&entry.path)?;
+                    let file = self.tree.existing_file(name)?;
+                    queue.push(Step::Open { file, entry, size: None })?;
                     self.content(input, &mut queue)?;
                 }
                 Frame::Remove(path) => {
-                    let name = self.enter(&path)?.1;
+                    let (_, name) = self.enter(&path)?;
                     self.tree.remove(name)?;
                 }
                 Frame::End => return queue.flush(),
@@ -107,9 +110,9 @@ impl Creator {
                 .map_err(|error| unreadable(&self.what, error))?
             {
                 Part::Block { block, length, data } => {
-                    queue.push(Step::Block(block, length, data.map(<[u8]>::to_vec)))?
+                    queue.push(Step::Block { block, length, data: data.map(<[u8]>::to_vec) })?
                 }
-                Part::Size(last) => return queue.push(Step::Close(last)),
+                Part::Size(size) => return queue.push(Step::Close(size)),
             }
         }
     }

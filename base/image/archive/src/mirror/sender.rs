@@ -13,8 +13,9 @@ use crate::links::Links;
 use crate::packer::{at, child_path, is_gone};
 use crate::{Descriptors, Entry, Kind, ModifiedAt, Node, xattrs};
 
-/// Ext4, XFS, Btrfs and F2FS, from `linux/magic.h`. They change the time of a file with the first write to a
-/// mapping after a sync. On others, such as tmpfs, each pass reads all files.
+/// Ext4, XFS, Btrfs and F2FS, from `linux/magic.h`. They update the time of a file when a program
+/// first writes to its memory mapping after a sync. On other file systems, such as tmpfs, each pass
+/// reads all files.
 const FILE_SYSTEMS_WITH_TIMES: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 /// A file that has changed so recently can change again without getting another time.
 const RECENT_SECS: i64 = 2;
@@ -30,7 +31,8 @@ pub struct Sender {
 /// An entry of the copy.
 struct Sent {
     name: Box<[u8]>,
-    /// `None` if the file can change without getting another one.
+    /// `None` if the file can change without getting a new stamp, so that the next pass must read
+    /// it.
     stamp: Option<Stamp>,
     content: Content,
 }
@@ -67,7 +69,8 @@ impl Sender {
     ) -> io::Result<()> {
         let root = Node::at(CWD, directory)?;
         let has_times = FILE_SYSTEMS_WITH_TIMES.contains(&root.file_system()?);
-        // Programs change pages of mappings that are not synced without a trace in the times of the files.
+        // Without a sync, a program can change a mapped page again without changing the time of the
+        // file.
         let opened = root.open_directory()?;
         let synced_at = now_secs.filter(|_| has_times && syncfs(&opened).is_ok());
         Frame::Begin(self.key).write(out)?;
@@ -104,8 +107,8 @@ impl<W: Write> Pass<'_, W> {
     ) -> io::Result<Sent> {
         let stat = node.stat();
         let is_unchanged = before.as_ref().is_some_and(|sent| sent.stamp == Some(stamp(stat)));
-        let first = if node.is_directory() { None } else { self.links.find(stat, path) };
-        let content = match (first, before.map(|sent| sent.content)) {
+        let first_name = if node.is_directory() { None } else { self.links.find(stat, path) };
+        let content = match (first_name, before.map(|sent| sent.content)) {
             (Some(target), _) => self.other(path, stat, Kind::Hardlink { target })?,
             (None, Some(Content::File(blocks))) if is_unchanged => Content::File(blocks),
             (None, before) if node.is_directory() => {

@@ -1,4 +1,5 @@
-//! Writes and verifies the content of files in a second thread. Creating a small file takes as long as that.
+//! Writes and verifies the content of files in a second thread, because this takes as long as
+//! creating them if they are small.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -12,17 +13,17 @@ use super::blocks::Blocks;
 use super::frame::{Block, Key};
 use crate::{Entry, Error, Tree};
 
-/// Limits of a batch. At most three exist at a time, with their open files.
+/// Limits of a batch. At most three batches exist at a time, with their open files.
 const STEPS_MAX: usize = 96;
 const BYTES_MAX: usize = 256 << 10;
 
 pub(super) enum Step {
     /// Sets the key of the following tags.
     Begin(Key),
-    /// Selects the file of the following blocks. The size is its present one, if that is known.
-    Open(File, Entry, Option<u64>),
-    /// A block with its length, and its data unless it is unchanged.
-    Block(Block, usize, Option<Vec<u8>>),
+    /// Selects the file of the following blocks. `size` is its present size, if that is known.
+    Open { file: File, entry: Entry, size: Option<u64> },
+    /// Writes and verifies a block. `data` is `None` if the block is unchanged.
+    Block { block: Block, length: usize, data: Option<Vec<u8>> },
     /// Sets the size and the metadata of the file.
     Close(u64),
 }
@@ -42,8 +43,8 @@ impl Queue {
 
     pub(super) fn push(&mut self, step: Step) -> Result<(), Error> {
         self.bytes += match &step {
-            Step::Block(_, length, _) => *length,
-            Step::Open(_, entry, _) => {
+            Step::Block { length, .. } => *length,
+            Step::Open { entry, .. } => {
                 entry.xattrs.iter().map(|(name, value)| name.len() + value.len()).sum()
             }
             Step::Begin(_) | Step::Close(_) => 0,
@@ -55,7 +56,7 @@ impl Queue {
         self.flush()
     }
 
-    /// Only fails after the writer, whose error has the reason.
+    /// Sends the collected steps. Only fails if the writer has failed, whose error has the reason.
     pub(super) fn flush(&mut self) -> Result<(), Error> {
         self.bytes = 0;
         let sent = self.batches.send(std::mem::take(&mut self.steps));
@@ -80,14 +81,14 @@ impl Writer {
     pub(super) fn run(&mut self, batches: Receiver<Vec<Step>>) -> Result<(), Error> {
         let failed =
             |error: io::Error| Error::file("write a file of", Path::new(&self.what), error);
-        // Each pass begins with the real key.
+        // This key is never used, because each pass starts with `Step::Begin`.
         let mut blocks = Blocks::new(&[0; 16]);
         let mut open = None;
         for step in batches.into_iter().flatten() {
             match step {
                 Step::Begin(key) => blocks = Blocks::new(&key),
-                Step::Open(file, entry, size) => open = Some((file, entry, size)),
-                Step::Block(block, length, data) => {
+                Step::Open { file, entry, size } => open = Some((file, entry, size)),
+                Step::Block { block, length, data } => {
                     let (file, entry, size) = open.as_mut().expect("blocks follow their file");
                     if let Some(data) = data {
                         file.write_all_at(&data, block.offset).map_err(failed)?;
@@ -102,10 +103,10 @@ impl Writer {
                         });
                     }
                 }
-                Step::Close(last) => {
+                Step::Close(final_size) => {
                     let (file, entry, size) = open.take().expect("the size follows its file");
-                    if size != Some(last) {
-                        file.set_len(last).map_err(failed)?;
+                    if size != Some(final_size) {
+                        file.set_len(final_size).map_err(failed)?;
                     }
                     self.tree.finish_file(&file, &entry)?;
                 }

@@ -15,7 +15,7 @@ pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
         let name = name.as_slice();
         let is_own = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
         if is_own || name == CAPABILITY {
-            // Another program may have removed it.
+            // Another program may have removed the attribute since the names were read.
             let mut value = xattrs::value(&file, name)?.unwrap_or_default();
             if name == CAPABILITY {
                 value = without_namespace(value, ids);

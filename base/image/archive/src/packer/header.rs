@@ -59,7 +59,7 @@ impl<W: Write> Packer<W> {
         if text.len() < field.len() {
             return Ok(());
         }
-        // With the NUL that ends it.
+        // The entry includes the NUL that ends the text.
         self.extension(b"././@LongLink", kind, &[text, b"\0"].concat())
     }
 

@@ -12,11 +12,12 @@ use crate::{Ids, Node};
 
 /// Number of files that are read at once.
 pub(super) const FILES_MAX: usize = 128;
-/// Number of files that take longer than the start of a thread.
+/// Number of files from which a second thread saves more time than its start takes.
 const SHARED_FILES_MIN: usize = 32;
-/// Size of a file with its attributes.
+/// Maximum size of a small file, including its attributes.
 const BYTES_MAX: usize = 8 << 10;
-/// Limits the memory to 16 MiB, because each directory above the current one can hold a batch.
+/// Maximum depth at which files are read in batches. It limits the memory to 16 MiB, because each
+/// directory above the current one can hold a batch.
 pub(super) const DEPTH_MAX: usize = 16;
 
 /// A regular file with a single name.
@@ -26,11 +27,11 @@ pub(super) struct SmallFile {
     content: Vec<u8>,
 }
 
-/// Reads those of the names that are small files. The packer handles the others, and reports errors.
+/// Reads the small files among `names`. The packer handles names for which the result is `None` or
+/// missing, and reports their errors.
 pub(super) fn read(directory: &Node, names: &[Vec<u8>], ids: Ids) -> Vec<Option<SmallFile>> {
     let read_all = |names: &[Vec<u8>]| -> Vec<_> {
-        let files = names.iter().map(|name| read_one(directory, name, ids));
-        files.collect()
+        names.iter().map(|name| read_one(directory, name, ids)).collect()
     };
     if names.len() < SHARED_FILES_MIN {
         return read_all(names);
@@ -56,6 +57,7 @@ fn read_one(directory: &Node, name: &[u8], ids: Ids) -> Option<SmallFile> {
 }
 
 impl<W: Write> Packer<W> {
+    /// Writes a file that [`read`] has read, without accessing it again.
     pub(super) fn small_file(&mut self, path: &[u8], file: &SmallFile) -> io::Result<()> {
         let size = file.content.len() as u64;
         self.packed.add(&file.stat);

@@ -33,7 +33,7 @@ pub(super) fn attribute(text: &[u8]) -> Result<Vec<u8>, String> {
     Ok(value)
 }
 
-/// The tag, the ID and the permissions.
+/// Parses an entry such as `user:33:rwx` into its tag, ID and permission bits.
 fn entry(text: &str) -> Result<(u16, u32, u16), String> {
     let invalid = || format!("has the invalid entry {text:?} in its access control list");
     let fields: Vec<&str> = text.splitn(4, ':').collect();
@@ -43,6 +43,7 @@ fn entry(text: &str) -> Result<(u16, u32, u16), String> {
         [kind, name, letters, id] => (kind, name, letters, id),
         _ => return Err(invalid()),
     };
+    // The values of `ACL_USER_OBJ` to `ACL_OTHER` in `linux/posix_acl.h`.
     let tag = match (kind, name) {
         ("user", "") => 0x01,
         ("user", _) => 0x02,

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags, makedev};
 use rustix::io::Errno;
 
-use super::{NO_FOLLOW, Replaced, Tree, is_whiteout};
+use super::{Missing, NO_FOLLOW, Replaced, Tree, is_whiteout};
 use crate::Error;
 use crate::entry_path::confined;
 use crate::reader::{Entry, Kind};
@@ -60,10 +60,10 @@ impl Tree {
                     let reason = "cannot overwrite a non-directory with a directory";
                     return Err(self.bad_entry(&self.path_of(name), reason));
                 }
-                Err(Errno::NOTDIR | Errno::LOOP) => {
-                    let hides_lower = self.clear(name)? == Cleared::Whiteout;
-                    self.make_directory(name, hides_lower)?
-                }
+                Err(Errno::NOTDIR | Errno::LOOP) => match self.clear(name)? {
+                    Cleared::Whiteout => self.make_opaque_directory(name)?,
+                    Cleared::Other => self.make_directory(name)?,
+                },
                 opened => opened.map_err(|e| self.failed("open a directory in", e))?,
             },
             made => made.map_err(|e| self.failed("create a directory in", e))?,
@@ -86,7 +86,8 @@ impl Tree {
             .union(OFlags::NOFOLLOW)
             .union(OFlags::CLOEXEC);
         let mut flags = NEW_FILE;
-        // The verification of a copy would write its inode once more.
+        // A mirror reads the file to verify it. Updating the access time would write its inode once
+        // more.
         flags.set(OFlags::NOATIME, self.is_exact);
         self.create(name, "create a file in", |dir| {
             rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)
@@ -113,7 +114,7 @@ impl Tree {
         self.create(name, "create a symbolic link in", |dir| {
             rustix::fs::symlinkat(target, dir, name)
         })?;
-        self.finish_special(name, entry, false)
+        self.finish_special(name, entry)
     }
 
     /// Creates a device or named pipe.
@@ -138,7 +139,7 @@ impl Tree {
                 }
                 Err(self.bad_entry(&entry.path, "is a device, which only root may create"))
             }
-            made => made.and_then(|()| self.finish_special(name, entry, true)),
+            made => made.and_then(|()| self.finish_special(name, entry)),
         }
     }
 
@@ -155,7 +156,7 @@ impl Tree {
         let Some((&target_name, target_parents)) = target.split_last() else {
             return Err(missing);
         };
-        if !self.walk_from_start(target_parents, false)? {
+        if !self.walk_from_start(target_parents, Missing::Stop)? {
             return Err(missing);
         }
         let stat = match rustix::fs::statat(self.current(), target_name, NO_FOLLOW) {
@@ -239,8 +240,8 @@ impl Tree {
         match &self.replaced {
             Replaced::Moved(trash) => {
                 self.trashed += 1;
-                let grave = self.trashed.to_string();
-                rustix::fs::renameat(self.current(), name, trash, grave.as_str())
+                let trash_name = self.trashed.to_string();
+                rustix::fs::renameat(self.current(), name, trash, trash_name.as_str())
                     .map_err(|e| self.failed(DOING, e))
             }
             Replaced::Removed => files::remove_tree_at(self.current(), name)

@@ -50,13 +50,10 @@ impl Tree {
         self.remove_other_xattrs(file.as_fd(), entry)?;
         let (uid, gid) = self.owner(entry)?;
         let change_owner = |stat: rustix::fs::Stat| {
-            let now = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
-            // Even the same owner would write the inode.
-            if (uid.unwrap_or(now.0), gid.unwrap_or(now.1)) == now {
-                Ok(())
-            } else {
-                rustix::fs::fchown(file, uid, gid)
-            }
+            let is_same = uid.is_none_or(|uid| uid == Uid::from_raw(stat.st_uid))
+                && gid.is_none_or(|gid| gid == Gid::from_raw(stat.st_gid));
+            // Setting the same owner again would write the inode.
+            if is_same { Ok(()) } else { rustix::fs::fchown(file, uid, gid) }
         };
         rustix::fs::fstat(file)
             .and_then(change_owner)
@@ -97,18 +94,15 @@ impl Tree {
     }
 
     /// Sets the metadata of an entry that cannot be opened.
-    pub(super) fn finish_special(
-        &self,
-        name: &[u8],
-        entry: &Entry,
-        has_mode: bool,
-    ) -> Result<(), Error> {
+    pub(super) fn finish_special(&self, name: &[u8], entry: &Entry) -> Result<(), Error> {
         let dir = self.current();
         let (uid, gid) = self.owner(entry)?;
         rustix::fs::chownat(dir, name, uid, gid, NO_FOLLOW)
             .map_err(|e| self.failed("set the owner of a file in", e))?;
-        // Otherwise, another program could replace the entry with a link.
-        if has_mode && matches!(self.replaced, Replaced::Moved(_)) {
+        // `chmodat` follows links, so it is only safe in a tree where no other program can replace
+        // the entry with one. A symbolic link has no mode of its own.
+        let is_link = matches!(entry.kind, Kind::Symlink { .. });
+        if !is_link && matches!(self.replaced, Replaced::Moved(_)) {
             rustix::fs::chmodat(dir, name, Mode::from_raw_mode(entry.mode), AtFlags::empty())
                 .map_err(|e| self.failed("set the mode of a file in", e))?;
         }

@@ -1,5 +1,12 @@
 //! Request forwarding: a manager that is not the leader tells the leader who the original caller
 //! is.
+//!
+//! The metadata has the caller, and its address if it has one:
+//!
+//! ```text
+//! swarm-forwarded-for: node/CLUSTER/ROLE/NODE/NOT_BEFORE/NOT_AFTER 10.0.0.7:40112
+//! swarm-forwarded-for: local/UID/GID/PID/IS_ALLOWED
+//! ```
 
 use std::net::SocketAddr;
 

@@ -108,8 +108,8 @@ where
     }
 }
 
-/// Refused remote clients are warnings, because someone has tried to do more than they may. Metadata
-/// of this project says to which object.
+/// Logs a denied request. For a remote client this is a warning, because a user has tried to exceed
+/// their rights. The metadata of this project names the affected objects.
 fn log<B>(request: &http::Request<B>, path: &str, denial: &Denial) {
     let connection = request.extensions().get::<ConnInfo>();
     let Some((PeerCertificate::Client(client), connection)) =

@@ -114,8 +114,8 @@ impl Tls {
         if self.client().is_none() {
             return Err(Error::NoIdentity);
         }
-        let dialler = self.dialler(addr, expect, options);
-        connect(addr, options, dialler).await
+        let connector = self.connector(addr, expect, options);
+        connect(addr, options, connector).await
     }
 
     /// Like [`Tls::connect`], but connects on the first RPC, which returns any connection error.
@@ -128,12 +128,12 @@ impl Tls {
         expect: ExpectRole,
         options: &DialOptions,
     ) -> Result<Channel, Error> {
-        let dialler = self.dialler(addr, expect, options);
-        let service = tower::service_fn(move |_: Uri| dialler.clone().dial());
+        let connector = self.connector(addr, expect, options);
+        let service = tower::service_fn(move |_: Uri| connector.clone().dial());
         Ok(endpoint(addr, options)?.connect_with_connector_lazy(service))
     }
 
-    fn dialler(&self, addr: &str, expect: ExpectRole, options: &DialOptions) -> Connector {
+    fn connector(&self, addr: &str, expect: ExpectRole, options: &DialOptions) -> Connector {
         Connector {
             addr: addr.into(),
             trust: Trust::Ours(self.clone(), expect),
@@ -169,32 +169,36 @@ pub async fn client_channel(addr: &str, credential: &ClientCredential) -> Result
     let chain = credential.chain();
     let roots = credential.roots();
     let config = config::client(key, chain, roots).map_err(Error::Config)?;
-    given(addr, config, Some(credential.identity().cluster_id)).await
+    channel_with_config(addr, config, Some(credential.identity().cluster_id)).await
 }
 
 async fn anonymous_channel(addr: &str, config: Arc<ClientConfig>) -> Result<Channel, Error> {
-    given(addr, config, None).await
+    channel_with_config(addr, config, None).await
 }
 
-async fn given(
+async fn channel_with_config(
     addr: &str,
     config: Arc<ClientConfig>,
     cluster_id: Option<ClusterId>,
 ) -> Result<Channel, Error> {
     let options = DialOptions::default();
     let limit = options.connect_timeout;
-    let dialler = Connector {
+    let connector = Connector {
         addr: addr.into(),
         trust: Trust::Given(config, cluster_id),
         limit,
         tcp_limit: limit,
         is_bulk: false,
     };
-    connect(addr, &options, dialler).await
+    connect(addr, &options, connector).await
 }
 
-async fn connect(addr: &str, options: &DialOptions, dialler: Connector) -> Result<Channel, Error> {
-    let service = tower::service_fn(move |_: Uri| dialler.clone().dial());
+async fn connect(
+    addr: &str,
+    options: &DialOptions,
+    connector: Connector,
+) -> Result<Channel, Error> {
+    let service = tower::service_fn(move |_: Uri| connector.clone().dial());
     endpoint(addr, options)?
         .connect_with_connector(service)
         .await
@@ -250,25 +254,26 @@ impl Connector {
 
     async fn handshake(&self) -> Result<Stream, Error> {
         let addr = || self.addr.to_string();
-        let (config, ours) = match &self.trust {
+        let (config, expected_peer) = match &self.trust {
             Trust::Ours(tls, expect) => {
                 let (config, identity) = tls.client().ok_or(Error::NoIdentity)?;
                 (config, Some((*expect, identity.cluster_id())))
             }
             Trust::Given(config, cluster_id) => {
-                let meant = cluster_id.map(|cluster_id| (ExpectRole::Manager, cluster_id));
-                (Arc::clone(config), meant)
+                let expected = cluster_id.map(|cluster_id| (ExpectRole::Manager, cluster_id));
+                (Arc::clone(config), expected)
             }
         };
         let connect = |source| Error::Connect { addr: addr(), source };
         let connecting = TcpStream::connect(&*self.addr);
         let stream = self.within(self.tcp_limit, connecting).await?.map_err(connect)?;
         socket::tune(&stream).map_err(connect)?;
-        // Reads bypass a buffer that is smaller than they are. A size of 0 panics.
+        // A capacity of 1 turns the buffer off, because larger reads bypass it. A capacity of 0
+        // panics.
         let capacity = if self.is_bulk { BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);
         // Roles and node IDs are DNS names in certificates, so verifying the name verifies them.
-        let name = match ours {
+        let name = match expected_peer {
             Some((ExpectRole::Node(node_id), _)) => node_id.to_string(),
             _ => organizational_unit(NodeRole::Manager).to_owned(),
         };
@@ -277,7 +282,7 @@ impl Connector {
             .connect(name, stream)
             .await
             .map_err(|source| Error::Handshake { addr: addr(), source })?;
-        if let Some((expect, cluster_id)) = ours {
+        if let Some((expect, cluster_id)) = expected_peer {
             let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             self.check(leaf, expect, cluster_id)?;
         }

@@ -22,13 +22,13 @@ pub struct ConnInfo {
     pub peer: Option<PeerCertificate>,
     /// Digest of the certificate's public key.
     pub key: Option<KeyDigest>,
-    line: Arc<ConnectionState>,
+    state: Arc<ConnectionState>,
 }
 
 impl ConnInfo {
     /// Records that a request has started. Connections without requests are closed.
     pub(crate) fn note_request(&self) {
-        self.line.note_request();
+        self.state.note_request();
     }
 }
 
@@ -46,7 +46,7 @@ impl TlsConn {
         let peer = leaf.map(|der| PeerCertificate::from_certificate(der)).transpose()?;
         let key = leaf.map(|der| key_digest(der)).transpose()?;
         let guard = connections.enter(peer, remote_addr.ip(), Instant::now());
-        let line = Arc::clone(guard.line());
-        Ok(Self { stream, info: ConnInfo { remote_addr, peer, key, line }, guard: Some(guard) })
+        let state = Arc::clone(guard.state());
+        Ok(Self { stream, info: ConnInfo { remote_addr, peer, key, state }, guard: Some(guard) })
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use identity::PeerCertificate;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use types::{ClientId, NodeId, NodeRole, Timestamp};
 
@@ -19,7 +19,7 @@ use crate::limits::subscriber;
 
 /// Maximum number of connections without a certificate. Joining needs one for a second.
 pub const ANONYMOUS_MAX: usize = 256;
-/// Maximum number of them per address.
+/// Maximum number of connections without a certificate per address.
 pub const ANONYMOUS_PER_ADDRESS_MAX: usize = 64;
 /// Maximum number of connections per worker or client. An agent has one or two.
 pub const PER_PEER_MAX: usize = 32;
@@ -40,6 +40,7 @@ pub struct Connections {
 
 #[derive(Default)]
 struct OpenConnections {
+    /// Number of the newest connection.
     last: u64,
     /// Ordered by age: smaller numbers are older.
     by_age: BTreeMap<u64, Entry>,
@@ -47,11 +48,11 @@ struct OpenConnections {
 
 struct Entry {
     owner: ConnectionOwner,
-    certified: Option<PeerCertificate>,
+    certificate: Option<PeerCertificate>,
     /// Status of the certificate when the connection was established.
     verdict: CertificateStatus,
     since: Instant,
-    line: Arc<ConnectionState>,
+    state: Arc<ConnectionState>,
 }
 
 /// Owner of a connection. Limits apply per owner.
@@ -98,7 +99,7 @@ impl ConnectionState {
 pub(crate) struct ConnectionGuard {
     number: u64,
     open: Arc<Mutex<OpenConnections>>,
-    line: Arc<ConnectionState>,
+    state: Arc<ConnectionState>,
 }
 
 impl std::fmt::Debug for ConnectionGuard {
@@ -108,19 +109,15 @@ impl std::fmt::Debug for ConnectionGuard {
 }
 
 impl ConnectionGuard {
-    pub(crate) fn line(&self) -> &Arc<ConnectionState> {
-        &self.line
+    pub(crate) fn state(&self) -> &Arc<ConnectionState> {
+        &self.state
     }
 }
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        lock(&self.open).by_age.remove(&self.number);
+        self.open.lock().by_age.remove(&self.number);
     }
-}
-
-fn lock(open: &Mutex<OpenConnections>) -> MutexGuard<'_, OpenConnections> {
-    open.lock()
 }
 
 impl Connections {
@@ -138,59 +135,59 @@ impl Connections {
 
     /// Number of open connections.
     pub fn count(&self) -> usize {
-        lock(&self.open).by_age.len()
+        self.open.lock().by_age.len()
     }
 
     /// Registers a connection. Closes the oldest one of the same peer if it has too many.
     pub(super) fn enter(
         &self,
-        certified: Option<PeerCertificate>,
+        certificate: Option<PeerCertificate>,
         from: IpAddr,
         now: Instant,
     ) -> ConnectionGuard {
-        let owner = owner(certified.as_ref(), from);
+        let owner = owner(certificate.as_ref(), from);
         // Connections with a rejected certificate are accepted, so that each request returns the
         // reason.
-        let verdict = certified
+        let verdict = certificate
             .as_ref()
             .map_or(CertificateStatus::Good, |identity| (self.registry)(identity));
-        let line = Arc::<ConnectionState>::default();
-        let mut open = lock(&self.open);
+        let state = Arc::<ConnectionState>::default();
+        let mut open = self.open.lock();
         open.make_room(owner, self.manager_max);
         open.last += 1;
         let number = open.last;
-        let entry = Entry { owner, certified, verdict, since: now, line: Arc::clone(&line) };
+        let entry = Entry { owner, certificate, verdict, since: now, state: Arc::clone(&state) };
         open.by_age.insert(number, entry);
-        ConnectionGuard { number, open: Arc::clone(&self.open), line }
+        ConnectionGuard { number, open: Arc::clone(&self.open), state }
     }
 
     /// Closes the connections of nodes and clients that were removed, demoted or revoked since the
     /// connection was established. Their streams end immediately.
     pub fn recheck(&self) {
-        let open = lock(&self.open);
+        let open = self.open.lock();
         for entry in open.by_age.values() {
-            let Some(certified) = &entry.certified else {
+            let Some(certificate) = &entry.certificate else {
                 continue;
             };
-            let verdict = (self.registry)(certified);
+            let verdict = (self.registry)(certificate);
             if verdict != CertificateStatus::Good && verdict != entry.verdict {
                 tracing::info!(peer = ?entry.owner, ?verdict, "closing connection: certificate is no longer accepted");
-                entry.line.close();
+                entry.state.close();
             }
         }
     }
 
     /// Closes all connections, when their certificates can no longer be checked.
     pub fn close_all(&self) {
-        for entry in lock(&self.open).by_age.values() {
-            entry.line.close();
+        for entry in self.open.lock().by_age.values() {
+            entry.state.close();
         }
     }
 
     /// Closes connections that were open too long: without a certificate, without a request, or
     /// with an expired client certificate.
     pub(super) fn expire(&self, now: Instant, clock: Timestamp) {
-        let open = lock(&self.open);
+        let open = self.open.lock();
         for entry in open.by_age.values() {
             let age = now.saturating_duration_since(entry.since);
             let is_over = match entry.owner {
@@ -199,14 +196,14 @@ impl Connections {
                 }
                 ConnectionOwner::Worker(_) => entry.has_no_request(age),
                 ConnectionOwner::Client(_) => {
-                    let end = entry.certified.as_ref().map(PeerCertificate::not_after);
+                    let end = entry.certificate.as_ref().map(PeerCertificate::not_after);
                     entry.has_no_request(age) || end.is_some_and(|end| clock >= end)
                 }
                 ConnectionOwner::Manager(_) => false,
             };
             if is_over {
                 tracing::debug!(peer = ?entry.owner, "closing connection: idle or expired");
-                entry.line.close();
+                entry.state.close();
             }
         }
     }
@@ -214,7 +211,7 @@ impl Connections {
 
 impl Entry {
     fn has_no_request(&self, age: Duration) -> bool {
-        age >= FIRST_REQUEST_MAX && !self.line.has_request.load(Ordering::Relaxed)
+        age >= FIRST_REQUEST_MAX && !self.state.has_request.load(Ordering::Relaxed)
     }
 }
 
@@ -233,9 +230,9 @@ impl OpenConnections {
         }
     }
 
-    /// Closes the oldest connection selected by `counts` if there are `max` or more.
-    fn close_oldest(&mut self, max: usize, counts: impl Fn(ConnectionOwner) -> bool) {
-        let counted = |entry: &Entry| counts(entry.owner);
+    /// Closes the oldest connection selected by `is_counted` if there are `max` or more.
+    fn close_oldest(&mut self, max: usize, is_counted: impl Fn(ConnectionOwner) -> bool) {
+        let counted = |entry: &Entry| is_counted(entry.owner);
         if self.by_age.values().filter(|connection| counted(connection)).count() < max {
             return;
         }
@@ -243,13 +240,13 @@ impl OpenConnections {
         if let Some(number) = oldest.map(|(number, _)| *number)
             && let Some(entry) = self.by_age.remove(&number)
         {
-            entry.line.close();
+            entry.state.close();
         }
     }
 }
 
-fn owner(certified: Option<&PeerCertificate>, from: IpAddr) -> ConnectionOwner {
-    match certified {
+fn owner(certificate: Option<&PeerCertificate>, from: IpAddr) -> ConnectionOwner {
+    match certificate {
         None => ConnectionOwner::Anonymous(subscriber(from)),
         Some(PeerCertificate::Node(node)) => match node.role {
             NodeRole::Worker => ConnectionOwner::Worker(node.node_id),

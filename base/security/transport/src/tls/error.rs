@@ -146,10 +146,10 @@ fn of_rustls(error: &rustls::Error) -> Option<CertificateRejection> {
 
 /// The HTTP/2 library preserves only the text of an error on an established connection.
 fn is_rejection_text(error: &(dyn StdError + 'static)) -> bool {
-    let words = error.to_string();
+    let text = error.to_string();
     CERTIFICATE_ALERTS
         .into_iter()
-        .any(|alert| words == rustls::Error::AlertReceived(alert).to_string())
+        .any(|alert| text == rustls::Error::AlertReceived(alert).to_string())
 }
 
 #[cfg(test)]

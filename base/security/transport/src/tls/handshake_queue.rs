@@ -13,17 +13,25 @@ pub(super) const WAITING_PER_ADDRESS_MAX: usize = 64;
 /// Consecutive turns of manager addresses before another address gets one.
 const PREFERRED_TURNS: u32 = 3;
 
+/// Whether a connection comes from the address of a manager.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Priority {
+    Manager,
+    Normal,
+}
+
 /// The queue. `T` is an accepted connection.
 #[derive(Debug)]
 pub(super) struct HandshakeQueue<T> {
     preferred: FairQueue<T>,
     others: FairQueue<T>,
+    /// Number of preferred connections that were served in a row.
     turns: u32,
 }
 
 #[derive(Debug)]
 struct FairQueue<T> {
-    lines: BTreeMap<IpAddr, VecDeque<T>>,
+    fifos: BTreeMap<IpAddr, VecDeque<T>>,
     /// Addresses with waiting connections, in the order in which they are served.
     turns: VecDeque<IpAddr>,
     len: usize,
@@ -31,7 +39,7 @@ struct FairQueue<T> {
 
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
-        Self { lines: BTreeMap::new(), turns: VecDeque::new(), len: 0 }
+        Self { fifos: BTreeMap::new(), turns: VecDeque::new(), len: 0 }
     }
 }
 
@@ -47,9 +55,12 @@ impl<T> HandshakeQueue<T> {
     }
 
     /// Adds a connection to the FIFO of its address.
-    pub(super) fn push(&mut self, addr: IpAddr, is_preferred: bool, connection: T) {
-        let lines = if is_preferred { &mut self.preferred } else { &mut self.others };
-        lines.push(addr, connection);
+    pub(super) fn push(&mut self, addr: IpAddr, priority: Priority, connection: T) {
+        let queue = match priority {
+            Priority::Manager => &mut self.preferred,
+            Priority::Normal => &mut self.others,
+        };
+        queue.push(addr, connection);
     }
 
     /// Removes the next connection to serve.
@@ -66,14 +77,14 @@ impl<T> HandshakeQueue<T> {
 
 impl<T> FairQueue<T> {
     fn push(&mut self, addr: IpAddr, connection: T) {
-        let line = self.lines.entry(addr).or_default();
-        if line.is_empty() {
+        let fifo = self.fifos.entry(addr).or_default();
+        if fifo.is_empty() {
             self.turns.push_back(addr);
         }
-        line.push_back(connection);
+        fifo.push_back(connection);
         self.len += 1;
-        if line.len() > WAITING_PER_ADDRESS_MAX {
-            line.pop_front();
+        if fifo.len() > WAITING_PER_ADDRESS_MAX {
+            fifo.pop_front();
             self.len -= 1;
         } else if self.len > WAITING_MAX {
             self.shorten_longest();
@@ -82,11 +93,11 @@ impl<T> FairQueue<T> {
 
     fn pop(&mut self) -> Option<T> {
         let addr = self.turns.pop_front()?;
-        let line = self.lines.get_mut(&addr)?;
-        let next = line.pop_front()?;
+        let fifo = self.fifos.get_mut(&addr)?;
+        let next = fifo.pop_front()?;
         self.len -= 1;
-        if line.is_empty() {
-            self.lines.remove(&addr);
+        if fifo.is_empty() {
+            self.fifos.remove(&addr);
         } else {
             self.turns.push_back(addr);
         }
@@ -94,15 +105,15 @@ impl<T> FairQueue<T> {
     }
 
     fn shorten_longest(&mut self) {
-        let longest = self.lines.iter().max_by_key(|(_, line)| line.len());
+        let longest = self.fifos.iter().max_by_key(|(_, fifo)| fifo.len());
         let Some(addr) = longest.map(|(addr, _)| *addr) else {
             return;
         };
-        if let Some(line) = self.lines.get_mut(&addr) {
-            line.pop_front();
+        if let Some(fifo) = self.fifos.get_mut(&addr) {
+            fifo.pop_front();
             self.len -= 1;
-            if line.is_empty() {
-                self.lines.remove(&addr);
+            if fifo.is_empty() {
+                self.fifos.remove(&addr);
                 self.turns.retain(|turn| *turn != addr);
             }
         }
@@ -121,9 +132,9 @@ mod tests {
     fn handshake_queue_is_fair_per_address() {
         let mut waiting = HandshakeQueue::default();
         for number in 0..5000 {
-            waiting.push(addr(1), false, number);
+            waiting.push(addr(1), Priority::Normal, number);
         }
-        waiting.push(addr(2), false, 7777);
+        waiting.push(addr(2), Priority::Normal, 7777);
         let first: Vec<_> = std::iter::from_fn(|| waiting.pop()).collect();
         assert_eq!(first.len(), WAITING_PER_ADDRESS_MAX + 1);
         assert_eq!(first[1], 7777, "the other address is served second at the latest");
@@ -135,11 +146,11 @@ mod tests {
     fn distributed_flood_is_bounded_and_managers_have_priority() {
         let mut waiting = HandshakeQueue::default();
         for number in 0..3000 {
-            waiting.push(addr(number), false, "crowd");
+            waiting.push(addr(number), Priority::Normal, "crowd");
         }
-        waiting.push(addr(9000), true, "manager");
+        waiting.push(addr(9000), Priority::Manager, "manager");
         assert_eq!(waiting.others.len, WAITING_MAX);
-        assert_eq!(waiting.others.lines.len(), WAITING_MAX);
+        assert_eq!(waiting.others.fifos.len(), WAITING_MAX);
         assert_eq!(waiting.others.turns.len(), WAITING_MAX);
         assert_eq!(waiting.pop(), Some("manager"));
         assert_eq!(waiting.pop(), Some("crowd"));
@@ -149,9 +160,9 @@ mod tests {
     fn flood_from_manager_address_does_not_starve_others() {
         let mut waiting = HandshakeQueue::default();
         for _ in 0..50 {
-            waiting.push(addr(1), true, "manager");
+            waiting.push(addr(1), Priority::Manager, "manager");
         }
-        waiting.push(addr(2), false, "joiner");
+        waiting.push(addr(2), Priority::Normal, "joiner");
         let turns: Vec<_> = (0..4).filter_map(|_| waiting.pop()).collect();
         assert!(turns.contains(&"joiner"), "{turns:?}");
     }

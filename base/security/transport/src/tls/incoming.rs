@@ -1,5 +1,19 @@
-//! Accepts TLS connections. Each handshake runs in its own async task, with limits on number and
-//! duration.
+//! Accepts TLS connections, so that a flood of them neither locks out other nodes nor delays
+//! heartbeats. A connection passes four stages:
+//!
+//! 1. It waits in the `HandshakeQueue`, which serves addresses in turn and prefers managers.
+//! 2. It takes a token from a `Bucket`, which limits the rate of all handshakes.
+//! 3. Its handshake runs in an async task, for at most [`HANDSHAKE_TIMEOUT`]. If too many
+//!    handshakes run, in total or for its address, the oldest of them is canceled.
+//! 4. It enters [`Connections`], which limits the connections of each peer and closes unused ones.
+//!
+//! A client needs no certificate here: [`crate::authorize`] decides about each of its requests. In
+//! this example, the bucket is empty while host A opens 1000 connections and worker B opens one:
+//!
+//! ```text
+//! queue        A: its newest 64 connections (the older ones are closed)    B: 1 connection
+//! handshakes   A, B, A, A, ... at 400 per second
+//! ```
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use types::Timestamp;
 
 use super::connections::Connections;
-use super::handshake_queue::HandshakeQueue;
+use super::handshake_queue::{HandshakeQueue, Priority};
 use super::rejection_log::RejectionLog;
 use super::{CertificateRejection, Error, ServerTls, TlsConn, refusal, socket};
 use crate::limits::{Bucket, subscriber};
@@ -103,13 +117,13 @@ impl<T: ServerTls> AcceptLoop<T> {
     async fn next(&mut self) -> Option<TlsConn> {
         loop {
             self.start_handshakes();
-            let turn = self.bucket.wait(Instant::now());
+            let until_token = self.bucket.wait(Instant::now());
             tokio::select! {
                 () = self.shutdown.cancelled() => return None,
                 Some(done) = self.handshakes.join_next() => match done {
                     Ok(Ok(connection)) => return Some(connection),
                     Ok(Err((remote_addr, error))) => self.log_failure(remote_addr, &error),
-                    // Canceled.
+                    // The handshake was canceled to make room for a newer one.
                     Err(_) => {}
                 },
                 accepted = self.listener.accept() => match accepted {
@@ -119,7 +133,7 @@ impl<T: ServerTls> AcceptLoop<T> {
                         sleep(ACCEPT_RETRY).await;
                     }
                 },
-                () = sleep(turn), if !self.waiting.is_empty() => {}
+                () = sleep(until_token), if !self.waiting.is_empty() => {}
                 _ = self.expiry.tick() => {
                     let connections = &self.admission.connections;
                     connections.expire(Instant::now(), Timestamp::now());
@@ -130,8 +144,9 @@ impl<T: ServerTls> AcceptLoop<T> {
 
     fn enqueue(&mut self, stream: TcpStream, remote_addr: SocketAddr) {
         let addr = subscriber(remote_addr.ip());
-        let is_preferred = (self.admission.is_manager)(remote_addr.ip().to_canonical());
-        self.waiting.push(addr, is_preferred, (stream, remote_addr));
+        let is_manager = (self.admission.is_manager)(remote_addr.ip().to_canonical());
+        let priority = if is_manager { Priority::Manager } else { Priority::Normal };
+        self.waiting.push(addr, priority, (stream, remote_addr));
     }
 
     fn start_handshakes(&mut self) {
@@ -153,7 +168,7 @@ impl<T: ServerTls> AcceptLoop<T> {
         }
         let tls = self.tls.clone();
         let connections = self.admission.connections.clone();
-        // Reads bypass a buffer that is smaller than they are.
+        // A capacity of 1 turns the buffer off, because larger reads bypass it.
         let capacity = if self.admission.is_bulk { super::BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);
         let handle = self.handshakes.spawn(async move {
@@ -175,8 +190,8 @@ impl<T: ServerTls> AcceptLoop<T> {
         }
     }
 
-    fn abort_oldest(&mut self, is_meant: impl Fn(IpAddr) -> bool) {
-        let oldest = self.by_age.iter().position(|(addr, _)| is_meant(*addr));
+    fn abort_oldest(&mut self, is_candidate: impl Fn(IpAddr) -> bool) {
+        let oldest = self.by_age.iter().position(|(addr, _)| is_candidate(*addr));
         if let Some((_, handle)) = oldest.and_then(|index| self.by_age.remove(index)) {
             handle.abort();
         }

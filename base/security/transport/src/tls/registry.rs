@@ -1,4 +1,5 @@
-//! The cluster's opinion of a certificate: nodes and clients are removed before theirs expire.
+//! The status of certificates in the cluster: nodes and clients can be removed before their
+//! certificates expire.
 
 use std::sync::Arc;
 

@@ -25,7 +25,7 @@ fn all_good() -> Connections {
 }
 
 fn is_closed(guard: &ConnectionGuard) -> bool {
-    guard.line().is_closed(&noop_waker())
+    guard.state().is_closed(&noop_waker())
 }
 
 #[tokio::test(start_paused = true)]
@@ -71,8 +71,8 @@ async fn idle_and_anonymous_connections_expire() {
     let asking = connections.enter(node(NodeRole::Worker, 1), HERE, now);
     let anonymous = connections.enter(None, HERE, now);
     let manager = connections.enter(node(NodeRole::Manager, 2), HERE, now);
-    asking.line().note_request();
-    anonymous.line().note_request();
+    asking.state().note_request();
+    anonymous.state().note_request();
     connections.expire(now + FIRST_REQUEST_MAX, clock);
     assert!(is_closed(&idle));
     assert!(!is_closed(&asking) && !is_closed(&anonymous) && !is_closed(&manager));

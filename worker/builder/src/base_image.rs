@@ -72,7 +72,8 @@ pub(crate) async fn find(
     Ok((parts, layers))
 }
 
-/// Downloads an image. That of another platform gets no name, so that no container of this node uses it.
+/// Downloads an image. An image of another platform gets no name, so that no container of this node
+/// uses it.
 async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Pulled, Error> {
     let puller = &job.resources.puller;
     let own = Platform::current();

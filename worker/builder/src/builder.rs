@@ -129,7 +129,7 @@ async fn build_platforms(
             let problem = "an archive as the context needs a single platform: unpack it";
             return Err(Error::Refused(problem.to_owned()));
         }
-        // These come first, so that the names only change if all platforms succeed.
+        // The other platforms come first, so that the names only change if all platforms succeed.
         for platform in &request.other_platforms {
             let request = BuildRequest {
                 platform: Some(platform.clone()),
@@ -251,6 +251,7 @@ fn epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
     let text = plan.epoch.as_ref().filter(|text| !text.is_empty());
     let parse = |text: &String| {
         let seconds = text.parse::<u64>().ok();
+        // The limit, in the year 2242, keeps the time within the range of a `Timestamp`.
         let seconds = seconds.filter(|seconds| *seconds < 1 << 33);
         seconds.map(Timestamp::from_secs).ok_or_else(|| {
             Error::Refused(format!("{EPOCH}={text} is not a number of seconds since 1970"))

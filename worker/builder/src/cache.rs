@@ -47,9 +47,10 @@ pub(crate) struct StepCache {
     path: PathBuf,
     images: ImageStore,
     steps: Arc<Mutex<BTreeMap<Digest, CachedStep>>>,
-    /// Steps that run, so that others with the same key wait for them.
+    /// A lock for the key of each running step, so that other steps with this key wait for its
+    /// result.
     running: Arc<Mutex<BTreeMap<Digest, Arc<tokio::sync::Mutex<()>>>>>,
-    /// Digests of selected files by those of everything that determines them.
+    /// The content digests of selected files, by the digest of their source and patterns.
     selections: Arc<Mutex<BTreeMap<Digest, Digest>>>,
 }
 
@@ -58,7 +59,7 @@ impl StepCache {
     pub(crate) fn open(directory: &Path, images: ImageStore) -> Self {
         let path = directory.join(FILE);
         let text = std::fs::read(&path).unwrap_or_default();
-        // A damaged file only costs time.
+        // A damaged file counts as an empty cache: the steps run again.
         let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).unwrap_or_default();
         let steps = records.into_iter().filter_map(|(key, record)| {
             let result =
@@ -97,7 +98,7 @@ impl StepCache {
             removed.extend(oldest.and_then(|key| steps.remove(&key)));
         }
         drop(steps);
-        // Removes layers, which takes time.
+        // Dropping results removes their layers, which is too slow to do under the lock.
         drop(removed);
     }
 
@@ -148,8 +149,8 @@ impl StepCache {
         self.steps.lock().len()
     }
 
-    /// Forgets the oldest results until there is enough space. Layers that no image has are removed.
-    /// `is_enough` receives the last use of the next one.
+    /// Forgets the oldest results until there is enough space. Layers that no image has are
+    /// removed. `is_enough` receives the time at which the next result to remove was last used.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         let mut keys: Vec<_> =
             self.steps.lock().iter().map(|(key, step)| (step.used, *key)).collect();

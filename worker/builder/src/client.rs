@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 /// is dropped.
 #[boxed::future]
 pub trait Client: Send + Sync + 'static {
-    /// Lists the files of a context. That of the build has no name.
+    /// Lists the files of a context. The main context of the build has an empty name.
     async fn list(&self, context: &str) -> Result<Listing, String>;
 
     /// Like [`Self::list`], for clients that cannot tell which files have changed: the build only needs these
@@ -40,7 +40,7 @@ pub trait Client: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// Receives an event. A slow client misses none.
+    /// Receives an event. The build waits for a slow client, so that no event is lost.
     async fn report(&self, event: Event);
 
     /// Receives the Dockerfile that the node has found in the context.

@@ -1,4 +1,17 @@
 //! Copies of the users' files on this node.
+//!
+//! The node keeps the copy of a context between builds, with an index of its files. A build locks a
+//! copy, compares the client's listing with the index (see `sync`), and only reads new and changed
+//! files. Concurrent builds of the same context use separate copies.
+//!
+//! ```text
+//! index     a (10:00)   b (10:00)   c (10:00)
+//! listing   a (10:00)   b (10:05)               d (10:05)
+//! result    keeps a     reads b     removes c   reads d
+//! ```
+//!
+//! The index is removed while the files change, so that the next build starts with an empty copy
+//! after a crash.
 
 use std::any::Any;
 use std::fs::{File, Permissions};
@@ -202,10 +215,9 @@ impl Slot {
         &mut self,
         listing: &Listing,
         changes: &Changes,
-        chunks: Option<mpsc::Receiver<Result<FileChunk, String>>>,
+        mut chunks: Option<mpsc::Receiver<Result<FileChunk, String>>>,
         files: &Path,
     ) -> Result<(), Error> {
-        let mut chunks = chunks;
         for &number in &changes.changed {
             let file = &listing.files[number as usize];
             let path = files.join(&file.path);
@@ -222,7 +234,7 @@ impl Slot {
                     None
                 }
                 FileKind::File { .. } => {
-                    let chunks = chunks.as_mut().ok_or_else(missing)?;
+                    let chunks = chunks.as_mut().ok_or_else(too_few_files)?;
                     Some(receive_file(&path, number, file, chunks)?)
                 }
             };
@@ -259,14 +271,15 @@ fn identity(copy: &Copy) -> Digest {
         })
         .collect();
     let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
-    // Without hard links, it stays that of stored keys.
+    // Hard links are appended, so that a context without any keeps the digest that stored keys
+    // contain.
     for (name, first) in sync::links(copy) {
         identity.extend(format!("\0{name}\0{first}").bytes());
     }
     Digest::of(&identity)
 }
 
-fn missing() -> Error {
+fn too_few_files() -> Error {
     Error::Client("it sent too few files".to_owned())
 }
 
@@ -281,7 +294,7 @@ fn receive_file(
     let mut file = File::create_new(path).map_err(failed)?;
     let mut hasher = Hasher::default();
     loop {
-        let chunk = chunks.blocking_recv().ok_or_else(missing)?.map_err(Error::Client)?;
+        let chunk = chunks.blocking_recv().ok_or_else(too_few_files)?.map_err(Error::Client)?;
         if chunk.file != number {
             return Err(Error::Client("it sent the files in another order".to_owned()));
         }

@@ -17,7 +17,7 @@ use types::Timestamp;
 
 use crate::error::Error;
 use crate::mode::FileMode;
-use crate::selection::{Selected, copied_xattrs, exclusions, select};
+use crate::selection::{Selected, copied_xattrs, exclusions, select, select_all};
 use crate::step::CopyStep;
 use crate::walk::Found;
 
@@ -27,6 +27,9 @@ const DIRECTORY_MODE: u32 = 0o755;
 const DOCUMENT_MODE: u32 = 0o644;
 /// Size up to which a file is copied through a buffer: a copy in the kernel needs more system calls.
 const SMALL_BYTES: usize = 32 << 10;
+
+/// Maximum number of symbolic links in a row, as in Linux.
+const LINKS_MAX: usize = 40;
 
 /// User and group of all copied files; `None` keeps those of the source.
 type Owner = Option<(u32, u32)>;
@@ -42,9 +45,9 @@ pub(crate) struct Copier<'a> {
     mode: Option<FileMode>,
     excluded: Ignore,
     descriptors: Descriptors,
-    /// Copied files with several names.
+    /// The first copied path of each file with several names, by device and inode of its source.
     links: BTreeMap<(u64, u64), Vec<u8>>,
-    /// The same by path, to forget those that later files replace.
+    /// The reverse of `links`, to forget a file when a later one replaces it.
     linked: BTreeMap<Vec<u8>, (u64, u64)>,
     /// Time of the files and directories that no source has.
     now: ModifiedAt,
@@ -86,17 +89,14 @@ pub(crate) fn copy_as(
     owner: Owner,
 ) -> Result<(), Error> {
     let mut copier = Copier::of_step(step, target, owner)?;
-    let mut selected = Vec::new();
-    for text in &step.sources {
-        selected.extend(select(source, text, step.keeps_parents)?);
-    }
+    let selected = select_all(source, step)?;
     let destination = &step.destination;
     let is_directory = destination.ends_with('/')
         || step.keeps_parents
         || target.open(destination, OFlags::PATH | OFlags::DIRECTORY).is_ok();
     if selected.len() + step.documents.len() > 1 && !is_directory {
-        let is_file = |one: &Selected| {
-            let node = source.open(&one.path, OFlags::PATH).map_err(io::Error::from);
+        let is_file = |selection: &Selected| {
+            let node = source.open(&selection.path, OFlags::PATH).map_err(io::Error::from);
             node.and_then(Node::new).is_ok_and(|node| !node.is_directory())
         };
         if !step.documents.is_empty() || selected.iter().any(is_file) {
@@ -105,8 +105,8 @@ pub(crate) fn copy_as(
             )));
         }
     }
-    for one in &selected {
-        copier.selected(step, source, one, is_directory)?;
+    for selection in &selected {
+        copier.selected(step, source, selection, is_directory)?;
     }
     for (name, text) in &step.documents {
         copier.document(destination, name, text, is_directory)?;
@@ -117,9 +117,9 @@ pub(crate) fn copy_as(
 /// Whether a pattern selects a directory, whose files are then copied without it.
 pub(crate) fn flattens(step: &CopyStep, source: &LayerMount) -> bool {
     let patterns = step.sources.iter().filter(|text| is_pattern(text));
-    let mut selected = patterns.flat_map(|text| select(source, text, false).unwrap_or_default());
+    let mut selected = patterns.flat_map(|text| select(source, text).unwrap_or_default());
     let flags = OFlags::PATH | OFlags::DIRECTORY;
-    !step.keeps_parents && selected.any(|one| source.open(&one.path, flags).is_ok())
+    !step.keeps_parents && selected.any(|selection| source.open(&selection.path, flags).is_ok())
 }
 
 /// Copies the content of a file that has this size.
@@ -175,15 +175,15 @@ impl<'a> Copier<'a> {
         &mut self,
         step: &CopyStep,
         source: &LayerMount,
-        one: &Selected,
+        selection: &Selected,
         is_directory: bool,
     ) -> Result<(), Error> {
-        let failed = |error| Error::file("read", one.path.as_ref(), error);
-        let node = source.open(&one.path, OFlags::PATH).map_err(io::Error::from);
+        let failed = |error| Error::file("read", selection.path.as_ref(), error);
+        let node = source.open(&selection.path, OFlags::PATH).map_err(io::Error::from);
         let node = Found::from(node.and_then(Node::new).map_err(failed)?);
-        let name = one.path.rsplit('/').next().unwrap_or_default();
+        let name = selection.path.rsplit('/').next().unwrap_or_default();
         let destination = step.destination.trim_end_matches('/');
-        let destination = self.parents(source, one, node.is_directory(), destination)?;
+        let destination = self.parents(source, selection, node.is_directory(), destination)?;
         if node.is_directory() {
             return self.content(&node, &destination);
         }
@@ -202,19 +202,19 @@ impl<'a> Copier<'a> {
     fn parents(
         &mut self,
         source: &LayerMount,
-        one: &Selected,
+        selection: &Selected,
         is_directory: bool,
         destination: &str,
     ) -> Result<String, Error> {
-        let own = one
+        let own = selection
             .path
             .split('/')
-            .skip(one.hidden_parents)
+            .skip(selection.hidden_parents)
             .last()
             .filter(|name| is_directory && !name.is_empty())
-            .map(|name| (one.path.as_str(), name));
+            .map(|name| (selection.path.as_str(), name));
         let mut path = destination.to_owned();
-        for (parent, name) in one.kept_parents().chain(own) {
+        for (parent, name) in selection.kept_parents().chain(own) {
             self.directory(&path)?;
             path = format!("{path}/{name}");
             if self.target.open(&path, OFlags::PATH).is_err() {
@@ -247,7 +247,7 @@ impl<'a> Copier<'a> {
     /// The path to which a symbolic link at the destination leads.
     fn place(&self, path: &str) -> Result<String, Error> {
         let mut path = path.to_owned();
-        for _ in 0..40 {
+        for _ in 0..LINKS_MAX {
             let Ok(link) = self
                 .target
                 .open(&path, OFlags::PATH | OFlags::NOFOLLOW)
@@ -270,16 +270,16 @@ impl<'a> Copier<'a> {
 
     /// Creates missing directories. Existing ones stay as they are.
     fn directory(&mut self, path: &str) -> Result<(), Error> {
-        let mut exists = String::new();
+        let mut current = String::new();
         for name in path.split('/').filter(|name| !name.is_empty()) {
-            exists = format!("{exists}/{name}");
-            if self.target.open(&exists, OFlags::PATH | OFlags::DIRECTORY).is_ok() {
+            current = format!("{current}/{name}");
+            if self.target.open(&current, OFlags::PATH | OFlags::DIRECTORY).is_ok() {
                 continue;
             }
             let entry = Entry {
                 kind: Kind::Directory,
                 // A link in its place leads to the missing directory.
-                path: self.place(&exists)?.into_bytes(),
+                path: self.place(&current)?.into_bytes(),
                 mode: DIRECTORY_MODE,
                 uid: 0,
                 gid: 0,
@@ -327,7 +327,8 @@ impl<'a> Copier<'a> {
         };
         let is_file = node.kind() == FileType::RegularFile;
         let is_directory = node.is_directory();
-        let device = (major(stat.st_rdev), minor(stat.st_rdev));
+        let major = major(stat.st_rdev);
+        let minor = minor(stat.st_rdev);
         let mut kind = match node.kind() {
             FileType::RegularFile => Kind::File,
             FileType::Directory => Kind::Directory,
@@ -338,8 +339,8 @@ impl<'a> Copier<'a> {
             },
             // A whiteout, which is visible in an image with a single layer.
             FileType::CharacterDevice if stat.st_rdev == 0 => return Ok(()),
-            FileType::CharacterDevice => Kind::CharDevice { major: device.0, minor: device.1 },
-            FileType::BlockDevice => Kind::BlockDevice { major: device.0, minor: device.1 },
+            FileType::CharacterDevice => Kind::CharDevice { major, minor },
+            FileType::BlockDevice => Kind::BlockDevice { major, minor },
             FileType::Fifo => Kind::Fifo,
             FileType::Socket | FileType::Unknown => return Ok(()),
         };

@@ -15,7 +15,7 @@ pub enum Error {
     Instruction { lines: Lines, cause: Box<Self> },
     #[error("process {program:?} did not complete successfully: {reason}")]
     Program { program: String, reason: ProgramFailure },
-    /// The reason is complete.
+    /// The build cannot continue. The text is the complete message.
     #[error("{0}")]
     Refused(String),
     /// The source of a copy does not have a file.

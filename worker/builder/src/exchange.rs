@@ -44,8 +44,8 @@ pub(crate) fn describe(image: &mut ImageParts, results: &[(Digest, StepResult)])
     image.config.labels.insert(CACHE_LABEL.to_owned(), text);
 }
 
-/// Creates an image with the results of all stages, as far as it can have their layers. It has no name, which
-/// it would take from an image of the user. Blocks.
+/// Creates an image with the results of all stages, up to the maximum number of layers. It gets no
+/// name, because it would take that name from an image of the user. Blocks.
 pub(crate) fn export(
     images: &ImageStore,
     results: &[(Digest, StepResult)],
@@ -74,7 +74,7 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
         };
         let number = job.internal();
         let importing = async {
-            // The first build has none.
+            // A missing cache is only a warning, because the first build cannot have one.
             match Box::pin(read(job, source)).await {
                 Ok(found) => results.extend(found),
                 Err(error) => {
@@ -105,7 +105,7 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
                 for loaded in images.load(FileReader::new(chunks), &mut |_| {})? {
                     results.extend(entries(&images, loaded.id)?);
                     if loaded.names.is_empty() {
-                        // Another build may have removed it.
+                        // Another build may already have removed the image.
                         drop(images.remove(&loaded.id.to_string(), false, &|_| false));
                     }
                 }

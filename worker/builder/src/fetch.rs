@@ -52,7 +52,7 @@ impl Fetched {
         Ok(Self { files, latest: None, work })
     }
 
-    /// Blocks.
+    /// Stores the files as a layer. Blocks.
     pub(crate) fn into_layer(self, resources: &BuildResources) -> Result<LayerPin, Error> {
         self.complete(resources)?;
         Ok(resources.images().add_layer(&self.files)?)
@@ -183,7 +183,8 @@ fn basic(login: &str) -> Zeroizing<String> {
     Zeroizing::new(format!("Basic {}", BASE64_STANDARD.encode(login)))
 }
 
-/// Parses `Wed, 21 Oct 2015 07:28:00 GMT`.
+/// Parses `Wed, 21 Oct 2015 07:28:00 GMT`. The weekday is ignored, whereas `httpdate` rejects a
+/// date with a wrong or unabbreviated one.
 fn http_time(text: &str) -> Option<Timestamp> {
     const MONTHS: [&str; 12] =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

@@ -12,7 +12,7 @@ use crate::error::Error;
 
 /// Files that the runtime creates in a container, to mount others on them.
 const MOUNT_POINTS: [&str; 4] = ["/etc", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf"];
-/// Maximum number of directories in each other.
+/// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
 /// The treatment of a new layer.
@@ -46,7 +46,8 @@ impl Completion {
             let layer = Node::new(layer.open("", OFlags::PATH)?)?;
             let base = Node::new(base.open("", OFlags::PATH)?)?;
             self.directory(&layer, Some(&base), "", 0)?;
-            // Its own attributes do not matter, but are a part of the archive.
+            // The time of the root directory has no effect, but it must be fixed, because it is
+            // part of the archive.
             let time = self.epoch.unwrap_or_default();
             Ok(utimensat(rustix::fs::CWD, upper, &times(time, 0), AtFlags::empty())?)
         };
@@ -64,7 +65,8 @@ impl Completion {
             let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
             return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
         }
-        // Nothing below such a new directory is removed or gets another time.
+        // In a new directory that leads to no mount point, nothing is removed. Without an epoch, no
+        // time changes there either.
         if base.is_none() && self.epoch.is_none() && !self.mount_points.contains(path) {
             return Ok(());
         }
@@ -87,7 +89,7 @@ impl Completion {
                 Some(old) => is_same(&node, old) && !is_opaque(&node)?,
                 None => self.mount_points.contains(&path),
             };
-            // Fails if it has files.
+            // The removal fails if the directory has files, which keeps it.
             let flags = AtFlags::REMOVEDIR;
             if is_unneeded && unlinkat(upper, name.as_slice(), flags).is_ok() {
                 continue;
@@ -98,7 +100,8 @@ impl Completion {
                 let times = times(stat.st_mtime, nanos);
                 utimensat(upper, name.as_slice(), &times, AtFlags::SYMLINK_NOFOLLOW)?;
             }
-            // Also a kept time: a directory that is not in the archive of its layer is as old as its unpacking.
+            // A kept time is limited too: a directory that the archive of its layer does not list
+            // has the time at which it was unpacked.
             self.limit_time(upper, &name, &Node::at(upper, name.as_slice())?)?;
         }
         Ok(())

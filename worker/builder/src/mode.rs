@@ -78,7 +78,7 @@ fn clause(text: &str) -> Option<Clause> {
     let permissions = rest[1..].to_owned();
     let is_valid = permissions.chars().all(|c| "rwxXst".contains(c));
     is_valid.then(|| Clause {
-        users: if users.is_empty() { 0o7777 } else { bits.iter().fold(0, |all, one| all | one) },
+        users: if users.is_empty() { 0o7777 } else { bits.iter().fold(0, |all, user| all | user) },
         operator: rest.chars().next().unwrap_or('='),
         permissions,
     })

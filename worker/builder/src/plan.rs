@@ -39,7 +39,7 @@ pub(crate) struct Plan {
 /// The next state of planning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Planned {
-    /// Repeat it with these images, too. Each has the lines that need it.
+    /// Planning must be repeated with these further images. Each has the lines that need it.
     Needs(Vec<(ImageRequest, Lines)>),
     Complete(Box<Plan>),
 }

@@ -60,7 +60,7 @@ pub(crate) struct Programs {
 /// A program with its files.
 pub(crate) struct Program {
     pub(crate) step: RunStep,
-    /// Topmost first.
+    /// The directories of the layers, topmost first.
     pub(crate) layers: Vec<PathBuf>,
     pub(crate) mounts: Mounts,
 }
@@ -69,7 +69,7 @@ pub(crate) struct Program {
 pub(crate) struct Ended {
     /// The files that it has changed, as a layer.
     pub(crate) layer: PathBuf,
-    /// Why it was not successful.
+    /// Why the program was not successful; `None` after a success.
     pub(crate) failure: Option<Error>,
     ids: Option<IdRange>,
     _running: Running,
@@ -88,7 +88,7 @@ struct Running {
     id: TaskId,
     container: Option<Container>,
     networks: Option<Arc<Networks>>,
-    /// They are removed after the container.
+    /// The mounts, which are removed after the container.
     mounts: Arc<Mounts>,
     removals: TaskTracker,
 }
@@ -139,11 +139,11 @@ impl Programs {
         let opened = blocking(move || {
             let runtime = Runtime::new(options)?;
             runtime.remove_unfinished()?;
-            let left = runtime.list()?;
-            Ok::<_, runtime::Error>((runtime, left))
+            let leftovers = runtime.list()?;
+            Ok::<_, runtime::Error>((runtime, leftovers))
         });
-        let (runtime, left) = opened.await?;
-        for id in left {
+        let (runtime, leftovers) = opened.await?;
+        for id in leftovers {
             if let Some(container) = runtime.attach(&id).await? {
                 container.remove().await?;
             }
@@ -291,6 +291,8 @@ async fn follow(
     step: u32,
 ) -> Result<(), Error> {
     let mask = Mask::new(mounts.secrets.iter().map(|(_, value)| value.as_slice()));
+    // Standard output and standard error each need a mask, because a mask holds back bytes of its
+    // stream.
     let mut masks = [mask.clone(), mask];
     loop {
         let event = process

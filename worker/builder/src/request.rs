@@ -26,12 +26,12 @@ pub struct BuildRequest {
     pub context: ContextSource,
     /// The `.dockerignore` file, which the client has already applied.
     pub ignore: String,
-    /// Name of the last stage; empty for that of the file.
+    /// Name of the stage to build; empty for the last stage of the file.
     pub target: String,
     pub names: Vec<Reference>,
     pub args: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
-    /// `None` for that of this node.
+    /// Platform of the image; `None` for the platform of this node.
     pub platform: Option<Platform>,
     /// Further platforms, whose images get no name.
     pub other_platforms: Vec<Platform>,

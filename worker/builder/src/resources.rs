@@ -68,7 +68,7 @@ impl BuildResources {
         for directory in [&work, &directory.join("contexts")] {
             files::create_private_dir(directory).map_err(failed)?;
         }
-        // Those of a daemon that has crashed.
+        // A daemon that has crashed leaves its layers in progress behind.
         remove_entries(&work).map_err(failed)?;
         let resources = Arc::new(Self {
             cache: StepCache::open(directory, images),
@@ -105,7 +105,7 @@ impl BuildResources {
         Ok(RemoveOnDrop::new(made.keep()))
     }
 
-    /// Blocks.
+    /// The size of the cache. Blocks.
     pub(crate) fn usage(&self) -> CacheUsage {
         let contexts = self.contexts();
         let caches = self.directory.join(CACHES);
@@ -122,12 +122,12 @@ impl BuildResources {
             return Ok(());
         }
         context::remove_unused(&self.contexts())?;
-        // Without space for the list of results, the mounts are removed too.
+        // The cache mounts are also removed if the disk is too full to save the list of results.
         let steps = self.cache.reclaim(&|_| is_enough());
         self.caches.reclaim(&|_| is_enough()).and(steps)
     }
 
-    /// Blocks.
+    /// Removes the parts of the cache that no build uses, except `kept`. Blocks.
     pub(crate) fn prune(&self, kept: KeptCache) -> Result<(), Error> {
         let fits = |bytes: &dyn Fn() -> u64| kept.bytes.is_some_and(|max| bytes() <= max);
         let is_recent = |used| kept.used_since.is_some_and(|since| used >= since);

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use types::container_spec::clean_path;
 
 use crate::error::Error;
+use crate::step::CopyStep;
 use crate::walk::{Found, walk};
 
 const READ_BYTES: usize = 128 << 10;
@@ -37,17 +38,36 @@ impl Selected {
     }
 }
 
-/// Finds the files for a path or pattern. Only a pattern can have none.
-pub(crate) fn select(
-    source: &LayerMount,
-    text: &str,
-    keeps_parents: bool,
-) -> Result<Vec<Selected>, Error> {
+/// Finds the files for a path or pattern. A missing path is an error, a pattern without matches is
+/// not.
+pub(crate) fn select(source: &LayerMount, text: &str) -> Result<Vec<Selected>, Error> {
+    find(source, text, Parents::Dropped)
+}
+
+/// Like [`select`], for all sources of a copy.
+pub(crate) fn select_all(source: &LayerMount, step: &CopyStep) -> Result<Vec<Selected>, Error> {
+    let parents = if step.keeps_parents { Parents::Kept } else { Parents::Dropped };
+    let mut selected = Vec::new();
+    for text in &step.sources {
+        selected.extend(find(source, text, parents)?);
+    }
+    Ok(selected)
+}
+
+/// Whether a copy creates the directories above its sources, as with `--parents`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parents {
+    Kept,
+    Dropped,
+}
+
+fn find(source: &LayerMount, text: &str, parents: Parents) -> Result<Vec<Selected>, Error> {
     let names = |text: &str| -> Vec<String> {
         let path = clean_path(text);
         let names = path.split('/').filter(|name| !name.is_empty());
         names.map(str::to_owned).collect()
     };
+    let keeps_parents = parents == Parents::Kept;
     let hidden_parents = if keeps_parents {
         text.find("/./").map_or(0, |at| names(&text[..at]).len())
     } else {
@@ -59,8 +79,7 @@ pub(crate) fn select(
     for (at, name) in names.iter().enumerate() {
         if keeps_parents && name.contains("**") {
             let rest = PathPattern::new(&names[at..].join("/")).ok_or_else(|| invalid(text))?;
-            let starts = std::mem::take(&mut paths);
-            for start in starts {
+            for start in std::mem::take(&mut paths) {
                 below(source, &start, &rest, &mut paths).map_err(failed)?;
             }
             break;
@@ -70,8 +89,7 @@ pub(crate) fn select(
         } else {
             None
         };
-        let parents = std::mem::take(&mut paths);
-        for parent in parents {
+        for parent in std::mem::take(&mut paths) {
             match &pattern {
                 None => paths.push(joined(&parent, name)),
                 Some(pattern) => {
@@ -82,12 +100,12 @@ pub(crate) fn select(
             }
         }
     }
-    let is_any = names.iter().any(|name| is_pattern(name));
+    let has_pattern = names.iter().any(|name| is_pattern(name));
     let mut selected = Vec::new();
     for path in paths {
         match source.open(&path, OFlags::PATH) {
             Ok(_) => selected.push(Selected { path, hidden_parents }),
-            Err(Errno::NOENT | Errno::NOTDIR) if is_any => {}
+            Err(Errno::NOENT | Errno::NOTDIR) if has_pattern => {}
             Err(Errno::NOENT | Errno::NOTDIR) => {
                 return Err(missing(source, path));
             }
@@ -125,7 +143,7 @@ pub(crate) fn joined(parent: &str, name: &str) -> String {
     }
 }
 
-/// Names of the files in a directory, in a fixed order. Nothing else has any.
+/// Names of the files in a directory, in a fixed order. Empty if the path is not a directory.
 fn children(source: &LayerMount, path: &str) -> io::Result<Vec<String>> {
     let directory = match source.open(path, OFlags::PATH) {
         Err(Errno::NOENT | Errno::NOTDIR) => return Ok(Vec::new()),
@@ -202,25 +220,25 @@ pub(crate) fn digest(
         buffer: vec![0; READ_BYTES],
         links: BTreeMap::new(),
     };
-    for one in selected {
+    for file in selected {
         let mut add = || -> io::Result<()> {
-            let start = Node::new(source.open(&one.path, OFlags::PATH)?)?.into();
-            for (parent, _) in one.kept_parents() {
+            let start = Node::new(source.open(&file.path, OFlags::PATH)?)?.into();
+            for (parent, _) in file.kept_parents() {
                 let node = Node::new(source.open(parent, OFlags::PATH)?)?;
                 files.add(parent.as_bytes(), &node.into(), None)?;
             }
-            files.add(one.path.as_bytes(), &start, known(&one.path))?;
+            files.add(file.path.as_bytes(), &start, known(&file.path))?;
             walk(&start, &mut |path, node| {
                 if is_excluded(excluded, path, node)? {
                     return Ok(false);
                 }
                 let text = std::str::from_utf8(path).ok();
-                let content = text.and_then(|path| known(&joined(&one.path, path)));
+                let content = text.and_then(|path| known(&joined(&file.path, path)));
                 files.add(path, node, content)?;
                 Ok(true)
             })
         };
-        add().map_err(|e| Error::file("read", one.path.as_ref(), e))?;
+        add().map_err(|e| Error::file("read", file.path.as_ref(), e))?;
     }
     Ok(files.hasher.finish().0)
 }
@@ -308,7 +326,7 @@ mod tests {
         std::fs::write(dir.path().join("src/main.c"), "one").unwrap();
         let source = LayerMount::directory(dir.path()).unwrap();
         for text in [".", "src", "src/main.c", "*/*.c"] {
-            let selected = select(&source, text, false).unwrap();
+            let selected = select(&source, text).unwrap();
             let with = |content: Option<&str>| {
                 let content = content.map(|text| Digest::of(text.as_bytes()));
                 let known = |path: &str| content.filter(|_| path == "src/main.c");
@@ -325,7 +343,7 @@ mod tests {
         let [first, second] = ["a", "b"].map(|name| dir.path().join(name));
         let source = LayerMount::directory(dir.path()).unwrap();
         let current = || {
-            let selected = select(&source, ".", false).unwrap();
+            let selected = select(&source, ".").unwrap();
             digest(&source, &selected, &Ignore::default(), &|_| None).unwrap()
         };
         std::fs::write(&first, "program").unwrap();

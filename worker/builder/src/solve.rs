@@ -1,4 +1,19 @@
-//! Runs the steps of a plan, each as soon as those that it needs are complete.
+//! Runs the steps of a plan, each as soon as the steps that it needs are complete.
+//!
+//! The result of a step is a layer. Its key is a digest of the operation, the layers below it and
+//! the files that it reads (see `keys`). The solver looks for the key in the cache of this node, in
+//! imported caches, and on other nodes. Only if none has it, or the user has disabled the cache,
+//! the step runs. A build that needs a key which another build is working on waits for that result.
+//! The first error cancels all running steps.
+//!
+//! ```text
+//! FROM rust AS build
+//! COPY src src                step 0   runs, because a file in src has changed
+//! RUN make                    step 1   waits for 0, and runs, because the layer below is new
+//! FROM debian
+//! RUN apt-get update          step 2   starts together with 0, and is found in the cache
+//! COPY --from=build /app /    step 3   waits for 1 and 2, and is cached if /app is unchanged
+//! ```
 
 mod keys;
 mod run;
@@ -28,6 +43,7 @@ use crate::{copy, exchange, fetch, plan::Plan};
 
 /// Maximum number of steps that run at the same time.
 const PARALLEL_MAX: usize = 8;
+/// Notes for the user, in the output of a step.
 const FLATTENED: &str = "note: of a directory that matches a pattern, only the content is copied: \
                          COPY --parents keeps the directory";
 const UNKNOWN_USER: &str =
@@ -40,9 +56,10 @@ pub(crate) struct Inputs {
     pub(crate) images: BTreeMap<ImageRequest, Vec<LayerPin>>,
     /// The context, unless the client has its files.
     pub(crate) context: Option<Arc<Context>>,
-    /// Results of other builds, which only this one trusts.
+    /// Results from `--cache-from`. They are not added to the cache of the node, because only this
+    /// build trusts them.
     pub(crate) imported: BTreeMap<Digest, StepResult>,
-    /// Time of all files that are newer.
+    /// The value of `SOURCE_DATE_EPOCH`. Newer files get this time.
     pub(crate) epoch: Option<Timestamp>,
 }
 
@@ -177,7 +194,7 @@ impl<'a> Solver<'a> {
         }
     }
 
-    /// The same as layers, starting with the lowest one.
+    /// The layers of a source whose steps are complete, starting with the lowest one.
     async fn layers(&self, source: &Source) -> Result<Vec<LayerPin>, Error> {
         let mut layers = Vec::new();
         let mut source = source;
@@ -267,7 +284,7 @@ impl<'a> Solver<'a> {
         let resources = Arc::clone(self.job.resources);
         let base = Files::Layers(base);
         let completion = Completion { keeps_times: true, ..self.completion() };
-        let created = blocking(move || {
+        blocking(move || {
             let work = resources.work()?;
             make_work_directories(work.path())?;
             let upper = work.path().join("upper");
@@ -280,7 +297,7 @@ impl<'a> Solver<'a> {
                         let owner = copy::owner(&merged, &step.owner)?;
                         if copies.len() == 1 {
                             let own =
-                                copy::empty::own_layer(step, (&source, &merged), owner, &upper)?;
+                                copy::empty::own_layer(step, &source, &merged, owner, &upper)?;
                             merged = own.unwrap_or(merged);
                         }
                         copy::copy_as(step, &source, &merged, owner)?;
@@ -296,8 +313,8 @@ impl<'a> Solver<'a> {
             drop(merged);
             completion.run(&upper, &base.open(&resources)?)?;
             Ok((resources.images().add_layer(&upper)?, note))
-        });
-        created.await
+        })
+        .await
     }
 
     fn completion(&self) -> Completion {

@@ -23,7 +23,8 @@ pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<
     Ok(images.add_layer(&merged)?)
 }
 
-/// Adds what the higher layers in `merged` do not hide of a lower one. Follows no links.
+/// Adds the files of a lower layer to `merged`, unless the higher layers in `merged` hide them.
+/// Follows no links.
 fn add_below(lower: &Path, merged: &Path) -> io::Result<()> {
     let source = lower.symlink_metadata()?;
     let modified = match merged.symlink_metadata() {

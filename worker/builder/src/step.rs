@@ -15,7 +15,7 @@ pub(crate) const CACHE_LABEL: &str = "swarm.build.cache";
 /// Settings of the user that determine the steps.
 #[derive(Clone, Debug)]
 pub(crate) struct PlanOptions {
-    /// Name of the last stage; empty for that of the file.
+    /// Name of the stage to build; empty for the last stage of the file.
     pub(crate) target: String,
     pub(crate) args: BTreeMap<String, String>,
     pub(crate) labels: BTreeMap<String, String>,
@@ -83,7 +83,8 @@ pub(crate) struct Step {
     pub(crate) note: Option<&'static str>,
 }
 
-/// The work of a step. Serialized, it is a part of the key of its result; the sources are others.
+/// The work of a step. Its serialized form is part of the key of the result. Sources are skipped,
+/// because the key contains their content instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Operation {
     Run(Box<RunStep>),
@@ -112,7 +113,7 @@ impl Operation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RunStep {
     pub(crate) args: Vec<String>,
-    /// A program in a document, with its path.
+    /// The path and the text of a script from a here-document.
     pub(crate) script: Option<(String, String)>,
     pub(crate) env: Vec<String>,
     /// Proxy settings do not change the result.

@@ -38,7 +38,7 @@ pub(crate) struct Changes {
     pub(crate) changed: Vec<u32>,
 }
 
-/// Compares a listing with a copy, from which all other files are removed.
+/// Compares a listing with a copy. Afterwards, `copy` only contains the unchanged files.
 pub(crate) fn compare(copy: &mut Copy, listing: &Listing) -> Changes {
     let mut changes = Changes::default();
     let mut kept = Vec::new();

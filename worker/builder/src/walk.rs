@@ -7,10 +7,11 @@ use std::sync::Arc;
 use archive::{Descriptors, Node};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, openat, statat};
 
-/// Maximum number of directories in each other.
+/// Maximum depth of nested directories.
 const DEPTH_MAX: usize = 256;
 
-/// A file of any type. Most regular files are never opened, or only once.
+/// A file of any type. A regular file is only opened on demand, because most are never read, or
+/// only once.
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Regular { directory: Arc<Node>, name: Vec<u8>, stat: Stat },

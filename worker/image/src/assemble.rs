@@ -21,7 +21,8 @@ use crate::store::taggable;
 use crate::store_dir::{Pins, StoreDir};
 use crate::{Error, ImageStore, Options};
 
-/// Removes the oldest parts of the cache of builds until the argument is true.
+/// Removes the oldest parts of the build cache until its argument, a check for enough space,
+/// returns true.
 pub(crate) type ReclaimCache = dyn Fn(&dyn Fn() -> bool) + Send + Sync;
 
 /// Everything in the configuration of an image.
@@ -31,12 +32,12 @@ pub struct ImageParts {
     pub author: String,
     pub created: Timestamp,
     pub config: ImageConfig,
-    /// Starting with the lowest one.
+    /// Digests of the uncompressed layers, starting with the lowest one.
     pub layers: Vec<Digest>,
     pub history: Vec<History>,
 }
 
-/// A layer that is not removed while this exists, whether an image has it or not. Clones share it.
+/// Protects a layer from removal, whether an image has it or not, until the last clone is dropped.
 #[derive(Clone)]
 pub struct LayerPin {
     digest: Digest,
@@ -103,11 +104,12 @@ impl ImageStore {
         let listed: BTreeSet<&Digest> =
             state.database.images.values().flat_map(|image| &image.layers).collect();
         let layers = state.database.layers.iter();
-        let others = layers.filter(|(layer, _)| !listed.contains(layer));
-        others.map(|(_, record)| record.disk_bytes()).sum()
+        let unlisted = layers.filter(|(layer, _)| !listed.contains(layer));
+        unlisted.map(|(_, record)| record.disk_bytes()).sum()
     }
 
-    /// Sets what [`Self::reclaim`] calls before it removes an image. Only the first call has an effect.
+    /// Sets the function with which [`Self::reclaim`] shrinks the build cache before it removes an
+    /// image. Only the first call has an effect.
     pub fn set_cache(&self, reclaim: impl Fn(&dyn Fn() -> bool) + Send + Sync + 'static) {
         drop(self.cache.set(Box::new(reclaim)));
     }

@@ -7,8 +7,8 @@ use crate::Error;
 use crate::config::ImageConfig;
 
 impl ImageConfig {
-    /// Applies instructions in this order. The arguments of the previous entrypoint are not valid for a
-    /// new one.
+    /// Applies instructions in this order. `ENTRYPOINT` without `CMD` clears the command, which
+    /// contains arguments for the previous entrypoint.
     pub fn apply_all(&mut self, changes: &[String]) -> Result<(), Error> {
         changes.iter().try_for_each(|change| self.apply(change))?;
         let has = |wanted: &str| {
@@ -183,6 +183,7 @@ fn exposed_port(text: &str) -> Result<String, &'static str> {
     Ok(format!("{port}/{protocol}"))
 }
 
+/// Adds a value to a sorted list without duplicates.
 fn insert(set: &mut Vec<String>, value: String) {
     if let Err(at) = set.binary_search(&value) {
         set.insert(at, value);
@@ -198,8 +199,7 @@ fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
         let (name, rest) = value.split_once(char::is_whitespace).ok_or(FORM)?;
         return Ok(vec![(name, rest.trim())]);
     }
-    let pairs = words.into_iter().map(|word| word.split_once('=').ok_or(FORM));
-    pairs.collect()
+    words.into_iter().map(|word| word.split_once('=').ok_or(FORM)).collect()
 }
 
 /// Splits at spaces outside quotes. A backslash escapes the next character. The words keep both.

@@ -95,7 +95,7 @@ impl Database {
             }
             image.repo_digests = Some(vec![]);
             for digest in image.digests.clone() {
-                for (name, _) in self.names.iter().filter(|(_, of)| *of == id) {
+                for (name, _) in self.names.iter().filter(|(_, image_id)| *image_id == id) {
                     image.add_repo_digest(name, digest);
                 }
             }
@@ -180,7 +180,11 @@ impl Database {
 
     /// The names of an image.
     pub(crate) fn names_of(&self, id: ImageId) -> Vec<Reference> {
-        self.names.iter().filter(|(_, of)| **of == id).map(|(name, _)| name.clone()).collect()
+        self.names
+            .iter()
+            .filter(|(_, image_id)| **image_id == id)
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Total size of the image's layers in bytes.
@@ -209,7 +213,7 @@ impl Database {
         }
     }
 
-    /// Gives an image a name, which another one may lose.
+    /// Gives an image a name. An image that had this name before loses it.
     pub(crate) fn tag(&mut self, id: ImageId, name: Reference) {
         let is_new = self.names.insert(name, id) != Some(id);
         if is_new && let Some(image) = self.images.get_mut(&id) {

@@ -6,6 +6,7 @@ use oci::manifest::{Document, Manifest};
 use crate::Error;
 use crate::config::ConfigDocument;
 
+/// The JSON documents of an image, unparsed, because their digests depend on each byte.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Documents {
     /// The manifest, after the indexes that refer to it.

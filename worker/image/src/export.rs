@@ -25,6 +25,13 @@ pub struct Upload {
     pub blobs: Vec<(Descriptor, PathBuf)>,
 }
 
+/// The names in an archive of an image that is given by its ID.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NamesOfId {
+    None,
+    All,
+}
+
 /// A step in the creation of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryEntry {
@@ -101,7 +108,7 @@ impl ImageStore {
     /// Writes images to a `docker save` archive, which is also an OCI layout. As in Docker, an image
     /// that is given by ID has no name there, so that loading it moves no tag.
     pub fn save(&self, names_or_ids: &[String], writer: impl Write) -> Result<(), Error> {
-        self.write_archive(names_or_ids, false, writer)
+        self.write_archive(names_or_ids, NamesOfId::None, writer)
     }
 
     /// Like [`ImageStore::save`], but an image that is given by ID has all its names.
@@ -110,7 +117,7 @@ impl ImageStore {
         names_or_ids: &[String],
         writer: impl Write,
     ) -> Result<(), Error> {
-        self.write_archive(names_or_ids, true, writer)
+        self.write_archive(names_or_ids, NamesOfId::All, writer)
     }
 
     /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their names,
@@ -121,7 +128,7 @@ impl ImageStore {
         for name in pinned {
             let digest: Digest = name.digest().unwrap_or_default().parse()?;
             let mut blobs = self.upload(&name.canonical())?.blobs;
-            // The last one is the configuration.
+            // The last blob is the configuration.
             blobs.pop();
             for (descriptor, path) in &blobs {
                 archive.file(descriptor.digest, path)?;
@@ -148,7 +155,7 @@ impl ImageStore {
     fn write_archive(
         &self,
         names_or_ids: &[String],
-        has_all_names: bool,
+        names_of_id: NamesOfId,
         writer: impl Write,
     ) -> Result<(), Error> {
         let mut archive = Archive { tar: tar::Builder::new(writer), written: BTreeSet::new() };
@@ -156,7 +163,7 @@ impl ImageStore {
         let mut saved = Vec::new();
         for key in names_or_ids {
             let upload = self.upload(key)?;
-            let names = self.names_to_save(key, has_all_names)?;
+            let names = self.names_to_save(key, names_of_id)?;
             let mut layers = Vec::new();
             for (descriptor, path) in &upload.blobs {
                 archive.file(descriptor.digest, path)?;
@@ -170,7 +177,7 @@ impl ImageStore {
                 "digest": digest,
                 "size": upload.manifest.len(),
             });
-            index.extend(described(&descriptor, &names));
+            index.extend(index_entries(&descriptor, &names));
             let tags: Vec<String> = names.iter().map(Reference::to_string).collect();
             saved.push(json!({"Config": config, "RepoTags": tags, "Layers": layers}));
         }
@@ -189,11 +196,11 @@ impl ImageStore {
         Ok(())
     }
 
-    fn names_to_save(&self, key: &str, has_all_names: bool) -> Result<Vec<Reference>, Error> {
+    fn names_to_save(&self, key: &str, names_of_id: NamesOfId) -> Result<Vec<Reference>, Error> {
         let state = self.dir.state();
         Ok(match state.database.find(key)? {
             Found::Name(name, _) => vec![name],
-            Found::Id(id) if has_all_names => state.database.names_of(id),
+            Found::Id(id) if names_of_id == NamesOfId::All => state.database.names_of(id),
             Found::Id(_) => vec![],
         })
     }
@@ -202,12 +209,8 @@ impl ImageStore {
     pub fn layer_sizes(&self) -> BTreeMap<ImageId, BTreeMap<Digest, u64>> {
         let state = self.dir.state();
         let sized = |layer: &Digest| Some((*layer, state.database.layers.get(layer)?.bytes));
-        let images = state
-            .database
-            .images
-            .iter()
-            .map(|(id, image)| (*id, image.layers.iter().filter_map(sized).collect()));
-        images.collect()
+        let images = state.database.images.iter();
+        images.map(|(id, image)| (*id, image.layers.iter().filter_map(sized).collect())).collect()
     }
 
     /// The steps that created an image, oldest first.
@@ -246,7 +249,7 @@ impl<W: Write> Archive<W> {
         let size = file.metadata().map_err(|e| Error::store("read", path, e))?;
         let mut header = header(size.len());
         let appended = self.tar.append_data(&mut header, blob_path(digest), file);
-        appended.map_err(unwritten)
+        appended.map_err(write_error)
     }
 
     /// Adds a document as a blob, and returns its digest.
@@ -258,18 +261,18 @@ impl<W: Write> Archive<W> {
 
     fn finish(self) -> Result<(), Error> {
         let finished = self.tar.into_inner().and_then(|mut writer| writer.flush());
-        finished.map_err(unwritten)
+        finished.map_err(write_error)
     }
 
     fn bytes(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {
         let mut header = header(bytes.len() as u64);
         let appended = self.tar.append_data(&mut header, path, bytes);
-        appended.map_err(unwritten)
+        appended.map_err(write_error)
     }
 }
 
 /// One index entry per name, as loaders expect.
-fn described(descriptor: &Value, names: &[Reference]) -> Vec<Value> {
+fn index_entries(descriptor: &Value, names: &[Reference]) -> Vec<Value> {
     if names.is_empty() {
         return vec![descriptor.clone()];
     }
@@ -295,6 +298,6 @@ fn header(size: u64) -> tar::Header {
     header
 }
 
-fn unwritten(source: std::io::Error) -> Error {
+fn write_error(source: std::io::Error) -> Error {
     Error::Write { source }
 }

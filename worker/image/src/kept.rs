@@ -40,13 +40,14 @@ impl ImageStore {
             Err(error) if error.kind() == ErrorKind::NotFound => vec![],
             Err(error) => return Err(Error::store("read", &path, error)),
         };
-        // The next list of the managers replaces a damaged one.
+        // Damaged lines are skipped, because the next list from the managers replaces the file.
         let text = String::from_utf8_lossy(&bytes);
         Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
     }
 
-    /// Gives a copy the tag of a pinned name, as the download for a task does. An image that has had a
-    /// tag is not changed: it has lost it to a newer one.
+    /// Gives an image that has arrived as a copy the tag in `name`, as the download for a task
+    /// would. An image that has had a tag before is not changed, because it has lost that tag to a
+    /// newer image.
     pub fn tag_copy(&self, name: &Reference) -> Result<(), Error> {
         let Some(id) = self.find(name).filter(|_| name.tag().is_some()) else {
             return Ok(());

@@ -100,7 +100,8 @@ pub(crate) fn images(
     }
     if let Some(saved) = saved {
         let saved = saved_images(spool, saved)?;
-        // It also lists those of the layout that have no name there.
+        // manifest.json also lists the images that have no name in the layout, so they would be
+        // reported twice.
         for listed in &mut found.unusable {
             listed.digest = None;
         }
@@ -180,6 +181,7 @@ impl Found {
     }
 }
 
+/// Whether both lists have the same layers in a different order.
 fn is_reordered(layers: &[ArchivedLayer], others: &[ArchivedLayer]) -> bool {
     let digests = |layers: &[ArchivedLayer]| -> Vec<Digest> {
         layers.iter().map(|layer| layer.blob.digest).collect()

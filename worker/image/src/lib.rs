@@ -60,7 +60,7 @@ pub use export::{HistoryEntry, Upload};
 pub use oci::{Digest, ImageId};
 pub use options::{Limits, Options};
 pub use progress::Progress;
-pub use pull::{MissingLayer, Pull};
+pub use pull::{LayerSource, MissingLayer, Pull};
 pub use receiving::LayerReader;
 pub use signatures::{SIGNATURES_MAX, Signed};
 pub use store::{ImageStore, ImportChanges, Loaded};

@@ -1,7 +1,15 @@
-//! Receives an image from a registry or another node.
+//! Receives an image from a registry or another node. The caller does all network I/O.
 //!
-//! Each layer is verified, stored and unpacked while it arrives. Complete layers survive an
-//! interrupted pull, so that the next one continues.
+//! Each layer is verified, stored and unpacked while it arrives. Complete layers wait in `partial/`
+//! until the image is complete. They survive an interrupted pull, so that the next pull continues.
+//! For an image with the layers A, B and C, of which the store has A:
+//!
+//! ```text
+//! ImageStore::pull   checks the manifests and the configuration
+//! Pull::missing      returns B and C, and protects A from removal
+//! Pull::receive      for B and for C: unpacks the layer in tmp/, then moves it to partial/
+//! Pull::finish       moves B and C to layers/, and adds the image to the database
+//! ```
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,6 +38,16 @@ pub struct MissingLayer {
     pub diff_id: Digest,
     /// The archive in the registry.
     pub descriptor: Descriptor,
+}
+
+/// The sender of a layer, which determines how the layer is verified.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LayerSource {
+    /// A registry must send the archive that the manifest lists.
+    Registry,
+    /// Another node can have the same layer in another archive. Only the digest of the
+    /// uncompressed archive must match.
+    Node,
 }
 
 /// An image that is being received.
@@ -173,13 +191,10 @@ impl Pull {
     }
 
     /// Receives a layer. Several threads can receive different layers at the same time.
-    ///
-    /// `from_registry` requires the archive that the manifest lists. Other nodes can have the same
-    /// layer in another archive.
     pub fn receive(
         &self,
         layer: &MissingLayer,
-        from_registry: bool,
+        source: LayerSource,
         reader: impl Read,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
@@ -188,7 +203,7 @@ impl Pull {
         let archive = self.staging.archive(diff_id);
         let received = self.staging.receive(
             diff_id,
-            from_registry.then_some(&layer.descriptor),
+            (source == LayerSource::Registry).then_some(&layer.descriptor),
             reader,
             &self.store.options.limits,
             &|path| Some(receiving.start(diff_id, path)),

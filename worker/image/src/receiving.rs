@@ -1,4 +1,18 @@
-//! Layers that are being received. Other nodes can already read what has arrived.
+//! Layers that are being received. Other nodes can already read what has arrived, so that a layer
+//! flows through a chain of nodes without waiting at each of them.
+//!
+//! A [`Recorder`] writes the archive of a layer to a file and counts its bytes in an [`Arriving`].
+//! Each [`LayerReader`] reads the same file, and waits whenever it has caught up:
+//!
+//! ```text
+//! pull                                 reader for another node
+//! Receiving::start                     Receiving::open returns
+//! Recorder writes 64 KiB               reads 64 KiB, then waits
+//! Recorder::finish                     reads to the end of the file
+//! moves the layer, Receiving::end      later readers open the stored archive
+//! ```
+//!
+//! If the pull fails before the archive is complete, its readers return an error.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oci::{Digest, Hasher};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
 use crate::Error;
 use crate::documents::Documents;
@@ -111,9 +125,9 @@ impl Receiving {
         stored: impl Fn() -> Result<Option<File>, Error>,
     ) -> Result<Option<LayerReader>, Error> {
         self.wait(timeout, |state| {
-            // Layers are stored before they leave the list, so one of both has it.
             let reader = |file, arriving| LayerReader { file, position: 0, arriving };
-            // A complete layer is moved before it leaves the list.
+            // A complete layer is moved before it leaves the list. So if its file is gone here,
+            // `stored` finds it.
             if let Some(arriving) = state.layers.get(&layer)
                 && let Ok(file) = File::open(&arriving.path)
             {
@@ -144,8 +158,8 @@ impl Receiving {
     }
 }
 
-/// Reads the archive of a layer, and waits for parts that have not arrived. It waits as long as the
-/// layer is being received: who receives it notices that the source has stopped.
+/// Reads the archive of a layer, and waits for parts that have not arrived. It needs no timeout,
+/// because the pull that receives the layer fails if its source stops.
 pub struct LayerReader {
     file: File,
     position: u64,
@@ -208,8 +222,8 @@ impl Arriving {
     fn wait_beyond(&self, position: u64, timeout: Duration) -> io::Result<Option<u64>> {
         let is_waiting =
             |progress: &mut Arrived| progress.is_complete.is_none() && progress.bytes <= position;
-        let (progress, _) =
-            self.changed.wait_timeout_while(self.progress.lock(), timeout, is_waiting);
+        let mut progress = self.progress.lock();
+        self.changed.wait_while_for(&mut progress, is_waiting, timeout);
         match *progress {
             Arrived { is_complete: Some(true), .. } => Ok(Some(u64::MAX)),
             Arrived { is_complete: Some(false), .. } => {

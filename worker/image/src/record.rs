@@ -10,7 +10,7 @@ use types::trust::Signature;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
     pub(crate) created: Timestamp,
-    /// Starting with the lowest one.
+    /// Digests of the uncompressed layers, starting with the lowest one.
     pub(crate) layers: Vec<Digest>,
     /// The indexes and manifests that refer to the image, outermost first. Their content is in
     /// `blobs/`.
@@ -19,7 +19,7 @@ pub(crate) struct ImageRecord {
     /// [`crate::rebuild`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebuilt_config: Option<Digest>,
-    /// Starting with the oldest one.
+    /// Signatures, starting with the oldest one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) signatures: Vec<Signature>,
     /// The repositories from which it was pulled or to which it was pushed. Only missing in files of versions

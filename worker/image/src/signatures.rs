@@ -35,7 +35,8 @@ impl ImageStore {
         image.map_or(vec![], |image| image.signatures.clone())
     }
 
-    /// Adds the signatures of another copy of an image. They replace none, because they can be invalid.
+    /// Adds the signatures of another copy of an image. They can be invalid, so they never replace
+    /// existing signatures.
     pub fn merge_signatures(&self, id: &ImageId, signatures: Vec<Signature>) -> Result<(), Error> {
         for signature in signatures {
             if self.signed(id).signatures.len() < SIGNATURES_MAX {

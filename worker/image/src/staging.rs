@@ -29,7 +29,8 @@ pub(crate) const ARCHIVE: &str = "archive";
 /// Number of bytes that identify compressions.
 const MAGIC_BYTES: u64 = 6;
 
-/// Called with the path of an archive when it exists. Returns who is notified of its progress.
+/// Called with the path of an archive as soon as the file exists. Returns the state to which its
+/// progress is reported.
 type Announce<'a> = &'a dyn Fn(&Path) -> Option<Arc<Arriving>>;
 
 /// A temporary directory on the same file system as the layers.

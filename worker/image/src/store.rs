@@ -80,7 +80,7 @@ impl ImageStore {
         self
     }
 
-    /// Reports what has happened to an image, with its labels if it still exists. Locks the store.
+    /// Reports an event of an image, with its labels if the image still exists. Locks the store.
     pub fn report(&self, action: &str, id: impl ToString, name: impl ToString) {
         let id = id.to_string();
         let name = name.to_string();
@@ -255,7 +255,7 @@ impl ImageStore {
         let database = &state.database;
         let parent = |id: &ImageId| database.images.get(id)?.parent;
         let mut keys = vec![];
-        // The limit ends a cycle in a damaged file.
+        // `take` ends a cycle of parents in a damaged database.
         for id in std::iter::successors(parent(&id), parent).take(database.images.len()) {
             keys.push(id.to_string());
             keys.extend(database.names_of(id).iter().map(Reference::to_string));
@@ -413,7 +413,8 @@ impl ImageStore {
         names.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Disk space of the layers of all images, and of those that only images need which are not in use, in bytes.
+    /// Disk space in bytes: of the layers of all images, and of the layers that only unused images
+    /// have.
     pub fn disk_usage(&self, in_use: &dyn Fn(&ImageId) -> bool) -> (u64, u64) {
         let state = self.dir.state();
         let used: BTreeSet<&Digest> = state

@@ -36,7 +36,7 @@ pub(crate) struct StoreDir {
 /// Content of the directory, as in the database.
 pub(crate) struct StoreState {
     pub(crate) database: Database,
-    /// Number of running loads that use an existing layer.
+    /// Number of running operations that protect each layer from removal.
     pub(crate) pins: HashMap<Digest, usize>,
     /// Number of operations that added images.
     pub(crate) commits: u64,
@@ -104,7 +104,6 @@ impl StoreDir {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, StoreState> {
-        // The state is consistent after a panic, because databases are replaced as a whole.
         self.state.lock()
     }
 
@@ -112,6 +111,7 @@ impl StoreDir {
         spool::parse(&self.read_blob(id.0)?, &format!("the configuration {id}"))
     }
 
+    /// Writes a new database to disk, and notifies the watchers of the store.
     pub(crate) fn replace(&self, state: &mut StoreState, database: Database) -> Result<(), Error> {
         self.write(state, database)?;
         self.changed.send_replace(());
@@ -299,7 +299,7 @@ impl StoreDir {
     }
 }
 
-/// Protects existing layers from removal while a load uses them.
+/// Protects layers from removal while a load, pull or build uses them.
 pub(crate) struct Pins {
     dir: Arc<StoreDir>,
     layers: Vec<Digest>,
@@ -314,7 +314,7 @@ impl Pins {
         self.layers.contains(&layer)
     }
 
-    /// Returns false if the layer does not exist.
+    /// Protects a layer. Returns false if the layer does not exist.
     pub(crate) fn pin(&mut self, layer: Digest) -> bool {
         let mut state = self.dir.state();
         let is_here = state.database.layers.contains_key(&layer) && self.dir.layer(layer).is_dir();

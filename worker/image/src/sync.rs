@@ -12,7 +12,7 @@ impl ImageStore {
     /// If the file system returns an error. The images remain available.
     pub fn sync(&self) -> Result<(), Error> {
         let path = self.dir.tmp();
-        let before = {
+        let commits_before = {
             let state = self.dir.state();
             if state.database.unsynced.is_empty() {
                 return Ok(());
@@ -24,8 +24,9 @@ impl ImageStore {
             .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
             .map_err(|e| Error::store("write", &path, e))?;
         let mut state = self.dir.state();
-        if state.commits != before {
-            // The new image has notified the daemon, which calls this function again.
+        if state.commits != commits_before {
+            // An image was added during the sync. It has notified the daemon, which calls this
+            // function again.
             return Ok(());
         }
         let mut database = state.database.clone();

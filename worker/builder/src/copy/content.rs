@@ -16,7 +16,8 @@ use crate::walk::{Found, walk};
 /// same directory.
 const BATCH_FILES_MAX: usize = 128;
 
-/// Regular files without hard links, and their paths in existing directories. Their order has no effect.
+/// Regular files without hard links, and their paths in existing directories. They can be copied in
+/// any order.
 type Batch = Vec<(Found, Vec<u8>)>;
 
 impl Copier<'_> {
@@ -69,7 +70,7 @@ impl Copier<'_> {
                 match batches.try_send(std::mem::take(&mut batch)) {
                     Ok(()) => {}
                     Err(TrySendError::Full(batch)) => result = self.batch(batch),
-                    // The second thread has the reason.
+                    // The second thread has failed, and returns the reason.
                     Err(TrySendError::Disconnected(_)) => {
                         return Err(io::ErrorKind::Interrupted.into());
                     }
@@ -77,7 +78,7 @@ impl Copier<'_> {
             }
             match result {
                 Ok(()) => Ok(true),
-                // The other result has the reason.
+                // This only ends the walk: `result` has the reason.
                 Err(_) => Err(io::ErrorKind::Interrupted.into()),
             }
         });

@@ -19,7 +19,8 @@ const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
 /// it instead of `merged`.
 pub(crate) fn own_layer(
     step: &CopyStep,
-    (source, merged): (&LayerMount, &LayerMount),
+    source: &LayerMount,
+    merged: &LayerMount,
     owner: Owner,
     upper: &Path,
 ) -> Result<Option<LayerMount>, Error> {
@@ -41,13 +42,13 @@ pub(crate) fn own_layer(
     let mut copier = Copier::of_step(step, merged, owner)?;
     copier.directory(destination)?;
     copier.tree.finish()?;
-    // Any change lets overlayfs copy an existing directory to the layer.
+    // Setting the same mode again makes overlayfs copy an existing directory to the new layer.
     let copied = merged
         .open(destination, DIRECTORY)
         .and_then(|directory| fchmod(&directory, Mode::from_raw_mode(fstat(&directory)?.st_mode)));
     copied.map_err(|errno| Error::file("change", destination.as_ref(), errno))?;
     let layer = LayerMount::directory(upper)?;
-    // It has another path there if this one leads through a link.
+    // If the destination leads through a link, it has another path in the layer.
     let has_path = layer.open(destination, DIRECTORY).is_ok();
     Ok(has_path.then_some(layer))
 }
@@ -86,7 +87,7 @@ mod tests {
                 destination: destination.to_owned(),
                 ..CopyStep::content_of("")
             };
-            let layer = own_layer(&step, (&source, &image), None, &dir.path().join(upper));
+            let layer = own_layer(&step, &source, &image, None, &dir.path().join(upper));
             assert_eq!(layer.unwrap().is_some(), is_direct, "{step:?}");
         }
         assert!(!dir.path().join("image/name").exists());

@@ -24,7 +24,8 @@ use crate::walk::walk;
 
 pub(super) const DOCKERFILE: &str = "Dockerfile";
 const IGNORE: &str = ".dockerignore";
-/// More than the parsers accept, which report the limit.
+/// Maximum number of bytes that are read of a Dockerfile or `.dockerignore` file. It exceeds the
+/// limits of their parsers, so that these report a file that is too large.
 const TEXT_BYTES_MAX: u64 = 5 << 20;
 
 /// Gets the context, and completes the request with its Dockerfile and its `.dockerignore` file. `None` if the
@@ -95,7 +96,7 @@ fn open(
     let removed = remove_ignored(&fetched, &ignore);
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
     fetched.complete(resources)?;
-    let all = selection::select(&root, ".", false)?;
+    let all = selection::select(&root, ".")?;
     let identity = selection::digest(&root, &all, &Ignore::default(), &|_| None)?;
     Ok((Context::temporary(fetched.files, identity, fetched.work), dockerfile, text))
 }

@@ -88,7 +88,7 @@ async fn program(
         args: args.to_vec(),
         env: ENV.map(str::to_owned).to_vec(),
         proxies: proxies(&job.request.args),
-        // `none` is about the programs of the Dockerfile.
+        // `--network none` only applies to the programs of the Dockerfile, not to git.
         network: match job.request.network {
             Network::Default | Network::None => Network::Default,
             Network::Host => Network::Host,
@@ -154,7 +154,7 @@ fn directory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
     let names = directory.split('/').filter(|name| !matches!(*name, "" | "."));
     for name in [super::FILES].into_iter().chain(names) {
         path.push(name);
-        if !path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+        if !path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
             return Err(Error::Refused(format!("the repository has no directory {directory:?}")));
         }
     }

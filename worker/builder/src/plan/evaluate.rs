@@ -32,7 +32,7 @@ pub(super) struct Planner<'a> {
     images: &'a BTreeMap<ImageRequest, ImageParts>,
     /// Arguments before the first stage.
     pub(super) args: Scope,
-    /// The same without the values of the user.
+    /// The arguments before the first stage with their default values, ignoring those of the user.
     default_args: Scope,
     stages: BTreeMap<usize, Rc<StageState>>,
     pub(super) steps: Vec<Step>,
@@ -52,7 +52,7 @@ pub(super) struct StageState {
     pub(super) author: String,
     pub(super) history: Vec<HistoryText>,
     scope: Scope,
-    /// Whether the stage itself has the instruction.
+    /// Whether the stage itself has a `CMD` instruction, not only its base.
     has_cmd: bool,
     has_work_dir: bool,
 }

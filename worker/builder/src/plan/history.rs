@@ -18,7 +18,8 @@ pub(super) fn run(step: &RunStep, arguments: &[String]) -> String {
     format!("RUN {arguments}{}{MARK}", step.args.join(" "))
 }
 
-/// `destination` is that of the file.
+/// The entry for `COPY` or `ADD`. `destination` is the path as the Dockerfile gives it, not the
+/// absolute path in `step`.
 pub(super) fn copy(name: &str, step: &CopyStep, destination: &str) -> String {
     let mut text = name.to_owned();
     if step.keeps_parents {

@@ -35,8 +35,8 @@ impl Caches {
         Self { directory, locks: Mutex::default() }
     }
 
-    /// IDs are no paths: they can contain `..`. Each owner and mode has its own cache, because a step could not
-    /// write to that of another user.
+    /// The directory of a cache. The ID is hashed, because it can contain `..`. Each owner and mode
+    /// has its own cache, because a step could not write to the cache of another user.
     fn path(&self, mount: &StepMount) -> PathBuf {
         let name = match (mount.uid, mount.gid, mount.mode.unwrap_or(CACHE_MODE)) {
             (0, 0, CACHE_MODE) => mount.id.clone(),
@@ -105,7 +105,9 @@ impl Caches {
     pub(crate) fn list(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(&self.directory).into_iter().flatten();
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-        paths.sort_by_cached_key(|path| path.metadata().and_then(|found| found.modified()).ok());
+        paths.sort_by_cached_key(|path| {
+            path.metadata().and_then(|metadata| metadata.modified()).ok()
+        });
         paths
     }
 
@@ -114,11 +116,11 @@ impl Caches {
         self.remove_unused(&self.path(mount))
     }
 
-    /// Removes unused caches until there is enough space. Blocks.
-    /// `is_enough` receives the last use of the next one.
+    /// Removes unused caches until there is enough space. `is_enough` receives the time at which
+    /// the next cache to remove was last used. Blocks.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         let used = |path: &PathBuf| {
-            let seconds = path.metadata().map_or(0, |found| found.mtime());
+            let seconds = path.metadata().map_or(0, |metadata| metadata.mtime());
             Timestamp::from_secs(seconds.try_into().unwrap_or_default())
         };
         let mut paths = self.list().into_iter().take_while(|path| !is_enough(used(path)));

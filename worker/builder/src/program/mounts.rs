@@ -22,7 +22,7 @@ const SCRIPT_MODE: u32 = 0o755;
 
 /// The mounts of a step.
 pub(crate) struct Mounts {
-    /// With the directories of layers, topmost first.
+    /// Bind mounts, each with the directories of its layers, topmost first.
     pub(crate) files: Vec<(StepMount, Vec<PathBuf>)>,
     /// Directories in which the program writes.
     pub(crate) directories: Vec<(StepMount, PathBuf)>,
@@ -31,7 +31,7 @@ pub(crate) struct Mounts {
     pub(super) agents: Vec<AgentSocket>,
     /// Read-only files of the node.
     pub(crate) of_node: Vec<&'static str>,
-    /// A program with its path.
+    /// The path and the text of a script from a here-document.
     pub(crate) script: Option<(String, String)>,
     /// Caches that the step uses.
     pub(crate) locks: Vec<CacheLock>,
@@ -97,25 +97,21 @@ impl Mounts {
             });
         }
         if let Some((target, text)) = &self.script {
-            // Not with the secrets, whose file system executes no programs.
+            // The script is not stored with the secrets, whose file system executes no programs.
             spec.mounts.push(bind(self.write_script(text)?, target));
         }
         let agents = self.agents.iter().map(|agent| bind(agent.path.clone(), &agent.target));
         let of_node = self.of_node.iter().map(|path| bind(path.into(), path));
         spec.mounts.extend(agents.chain(of_node));
-        self.add_contents(runtime, &mut secrets)?;
+        self.add_secrets(runtime, &mut secrets)?;
         Ok((secrets, spec))
     }
 
-    /// Adds the secrets.
-    fn add_contents(&self, runtime: &Runtime, secrets: &mut ContainerSecrets) -> Result<(), Error> {
+    /// Adds the secrets as variables and as files.
+    fn add_secrets(&self, runtime: &Runtime, secrets: &mut ContainerSecrets) -> Result<(), Error> {
         let mut files = Vec::new();
         let mut targets = Vec::new();
-        let mut add = |target: &str, mode, (uid, gid), data| {
-            let path = files.len().to_string();
-            targets.push((path.clone(), target.to_owned()));
-            files.push(ContentFile { path, uid, gid, mode, data });
-        };
+
         for (mount, value) in &self.secrets {
             if !mount.env.is_empty() {
                 let text = std::str::from_utf8(value).map_err(|_| {
@@ -125,8 +121,11 @@ impl Mounts {
                 secrets.env.push(Zeroizing::new(variable));
             }
             if !mount.target.is_empty() {
-                let owner = (mount.uid, mount.gid);
-                add(&mount.target, mount.mode.unwrap_or(SECRET_MODE), owner, value.as_slice());
+                let path = files.len().to_string();
+                targets.push((path.clone(), mount.target.clone()));
+                let mode = mount.mode.unwrap_or(SECRET_MODE);
+                let data = value.as_slice();
+                files.push(ContentFile { path, uid: mount.uid, gid: mount.gid, mode, data });
             }
         }
         if !files.is_empty() {

@@ -13,7 +13,8 @@ use crate::walk::walk;
 
 /// The extended attribute with the capabilities of a program.
 const CAPABILITY: &str = "security.capability";
-/// Its size in revision 2. Revision 3 adds the root of the user namespace in which it is valid.
+/// Size of the attribute in revision 2. Revision 3 adds the root of the user namespace in which it
+/// is valid.
 const CAPABILITY_BYTES: usize = 20;
 
 /// Replaces the IDs of the host by those in the container, which images have.
@@ -48,6 +49,7 @@ fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<
     change()?;
     fchmod(&file, Mode::from_raw_mode(stat.st_mode))?;
     if has_capability {
+        // The fourth byte is the revision.
         capability[3] = 2;
         fsetxattr(&file, CAPABILITY, &capability[..CAPABILITY_BYTES], XattrFlags::empty())?;
     }

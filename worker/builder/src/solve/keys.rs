@@ -56,7 +56,7 @@ impl Solver<'_> {
         selected.map_err(|error| self.explain(&copy, error))
     }
 
-    /// Digest of the files that a copy selects. Others in the same place do not matter.
+    /// Digest of the files that a copy selects. Other files of the same source do not change it.
     async fn selection(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
         let cache = &self.job.resources.cache;
         let selectors = (&copy.sources, &copy.excluded, copy.keeps_parents);
@@ -69,10 +69,7 @@ impl Solver<'_> {
         let resources = Arc::clone(self.job.resources);
         let selected = blocking(move || {
             let view = files.open(&resources)?;
-            let mut selected = Vec::new();
-            for text in &copy.sources {
-                selected.extend(selection::select(&view, text, copy.keeps_parents)?);
-            }
+            let selected = selection::select_all(&view, &copy)?;
             let known = |path: &str| files.known_digest(path);
             selection::digest(&view, &selected, &exclusions(&copy.excluded)?, &known)
         })

@@ -18,7 +18,7 @@ use crate::view::Files;
 /// A program that has failed.
 pub(super) struct Failed {
     step: RunStep,
-    /// The files at its end.
+    /// The files of the stage when the program ended.
     files: Files,
     inputs: Vec<Files>,
 }
@@ -44,7 +44,8 @@ impl Solver<'_> {
             ended.restore_owners()?;
             completion.run(&ended.layer, &base.open(&resources)?)?;
             let layer = resources.images().add_layer(&ended.layer)?;
-            // Its container is removed by a task of the runtime.
+            // `ended` is returned, because dropping it spawns an async task that removes its
+            // container.
             Ok::<_, Error>((layer, ended))
         });
         let (layer, _ended) = added.await?;
@@ -69,7 +70,8 @@ impl Solver<'_> {
             let program = self.program(&failed.step, &failed.files, &failed.inputs).await?;
             program.shell(self.job, options).await
         };
-        // The step shows its error, and the build has that of the program.
+        // An error of the shell is only shown in its step. The build fails with the error of the
+        // program.
         drop(self.job.step(self.job.internal(), "[internal] shell".to_owned(), shell).await);
     }
 

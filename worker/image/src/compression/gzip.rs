@@ -27,6 +27,8 @@ impl<R: Read> Read for GzipReader<R> {
             if n > 0 || buf.is_empty() || self.member.get_mut().peek(2)? != [0x1f, 0x8b] {
                 return Ok(n);
             }
+            // Another member follows. The decoder can only be reset by replacing its input, so the
+            // input is taken out and put back.
             let input = self.member.reset(Input::empty());
             self.member.reset(input);
         }

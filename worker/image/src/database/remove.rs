@@ -63,7 +63,7 @@ impl Database {
         Ok(Removed { untagged, deleted })
     }
 
-    /// The references to an image that are removed with `reference`; all without one.
+    /// The references to an image that are removed with `reference`; all of them if it is `None`.
     fn select(&self, id: ImageId, reference: Option<&Reference>) -> Selection {
         let is_in_repository =
             |other: &Reference| reference.is_none_or(|given| given.is_same_repository(other));
@@ -85,6 +85,6 @@ impl Database {
 struct Selection {
     untagged: Vec<Reference>,
     repo_digests: Vec<Reference>,
-    /// Whether no others remain.
+    /// Whether the image has no other references.
     is_last: bool,
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use image::{Digest, ImageStore, Options};
+use image::{Digest, ImageStore, LayerSource, Options};
 use serde_json::Value;
 use tar::EntryType;
 
@@ -130,7 +130,7 @@ fn images_without_archives_reach_other_nodes() {
     let pull = other.store.pull((*documents).clone(), Some(&name)).unwrap();
     for layer in pull.missing() {
         let archive = fixture.store.open_layer(layer.diff_id, Duration::ZERO).unwrap();
-        pull.receive(&layer, true, archive.unwrap(), &mut |_| {}).unwrap();
+        pull.receive(&layer, LayerSource::Registry, archive.unwrap(), &mut |_| {}).unwrap();
     }
     let received = pull.finish().unwrap();
     // As an archive.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::time::Duration;
 
-use image::{Digest, Documents, Error, MissingLayer, Pull};
+use image::{Digest, Documents, Error, LayerSource, MissingLayer, Pull};
 use serde_json::json;
 
 use crate::Fixture;
@@ -52,7 +52,7 @@ impl Remote {
     }
 
     fn receive(&self, pull: &Pull, layer: &MissingLayer) -> Result<(), Error> {
-        pull.receive(layer, true, self.bytes(layer), &mut |_| {})
+        pull.receive(layer, LayerSource::Registry, self.bytes(layer), &mut |_| {})
     }
 }
 
@@ -94,7 +94,7 @@ fn an_interrupted_pull_continues_after_a_restart() {
     let layers = pull.missing();
     remote.receive(&pull, &layers[1]).unwrap();
     let half = &remote.bytes(&layers[0])[..20];
-    let error = pull.receive(&layers[0], true, half, &mut |_| {});
+    let error = pull.receive(&layers[0], LayerSource::Registry, half, &mut |_| {});
     assert!(matches!(error, Err(Error::Truncated { .. })), "{error:?}");
     let Fixture { store, dir } = fixture;
     drop((pull, store));
@@ -118,9 +118,9 @@ fn invalid_images_leave_no_files() {
     remote.receive(&pull, &layers[0]).unwrap();
     // The other layer is a valid archive, but not the one in the manifest.
     let other = remote.bytes(&layers[0]);
-    let error = pull.receive(&layers[1], true, other, &mut |_| {}).unwrap_err();
+    let error = pull.receive(&layers[1], LayerSource::Registry, other, &mut |_| {}).unwrap_err();
     assert!(chain(&error).contains("wrong"), "{}", chain(&error));
-    let error = pull.receive(&layers[1], false, other, &mut |_| {});
+    let error = pull.receive(&layers[1], LayerSource::Node, other, &mut |_| {});
     assert!(matches!(error, Err(Error::DigestMismatch { .. })));
     pull.discard();
     drop(pull);
@@ -185,7 +185,7 @@ fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
         let mut plain = Vec::new();
         let mut archive = image::decompress(remote.bytes(&layer)).unwrap();
         archive.read_to_end(&mut plain).unwrap();
-        pull.receive(&layer, false, &plain[..], &mut |_| {}).unwrap();
+        pull.receive(&layer, LayerSource::Node, &plain[..], &mut |_| {}).unwrap();
     }
     pull.finish().unwrap();
     name

@@ -22,7 +22,7 @@ impl<K: Clone + Ord> Limits<K> {
     pub(crate) async fn acquire(&self, key: &K) -> OwnedSemaphorePermit {
         let permits = {
             let mut used = self.used.lock();
-            // Only this list refers to unused ones.
+            // Forgets the semaphores that no permit and no waiting caller refers to.
             used.retain(|_, permits| Arc::strong_count(permits) > 1);
             let permits = used.entry(key.clone());
             permits.or_insert_with(|| Arc::new(Semaphore::new(self.max))).clone()

@@ -1,4 +1,18 @@
 //! Downloads the images of tasks: from other nodes if they have them, otherwise from the registry.
+//!
+//! The puller requests a source from its [`ImageSources`], and names the nodes that have already
+//! failed for this image. The registry is the last source: its error ends the pull. A source fails
+//! if it returns an error or wrong content, or stays below `PROGRESS_BYTES` per `PROGRESS_TIMEOUT`.
+//! Complete layers survive an interrupted download, but not an invalid image.
+//!
+//! ```text
+//! select(failed: none)   node A     sends the documents and layer 1, then stalls
+//! select(failed: A)      node B     is unreachable
+//! select(failed: A, B)   registry   sends the documents and layer 2: the image is stored
+//! ```
+//!
+//! A layer is downloaded by one pull at a time. Other pulls that need it wait, and then find it on
+//! the node.
 
 mod copies;
 mod documents;
@@ -15,7 +29,9 @@ use background::{blocking, on_thread};
 use bytes::Bytes;
 use executor::{ImageSource, ImageSources};
 use futures::{TryStreamExt as _, stream};
-use image::{Documents, ImageId, ImageStore, ImageSummary, MissingLayer, Progress, Pull};
+use image::{
+    Documents, ImageId, ImageStore, ImageSummary, LayerSource, MissingLayer, Progress, Pull,
+};
 use oci::Digest;
 use oci::manifest::Descriptor;
 use parking_lot::{Mutex, MutexGuard};
@@ -38,10 +54,11 @@ use crate::transfer::{LayerStream, Peer, PeerDialer};
 
 /// Maximum number of layers of an image that are downloaded at the same time, as in Docker.
 const LAYERS_MAX: usize = 3;
-/// The same for all images from a registry or node. Others do not wait if it is slow.
+/// Maximum number of concurrent downloads from one registry or node. The limit applies per source,
+/// so that a slow source delays no other.
 const DOWNLOADS_MAX: usize = 16;
-/// A source must send this many bytes within this time, or another node that it is still receiving
-/// them. Otherwise the next source is tried.
+/// A source must send this many bytes within `PROGRESS_TIMEOUT`, unless it is a node that reports
+/// that it is still receiving them. Otherwise the next source is tried.
 const PROGRESS_BYTES: usize = 64 << 10;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(45);
 /// Additional time for the first bytes from a registry. Caches can need it to get the layer.
@@ -65,9 +82,10 @@ struct Shared {
     peers: Option<Arc<dyn PeerDialer>>,
     /// `None` until the agent has started.
     sources: watch::Sender<Option<Arc<dyn ImageSources>>>,
-    /// `None` until the managers have sent them.
+    /// The images that this node must keep; `None` until the managers have sent the list.
     copies: watch::Sender<Option<Vec<ImageCopy>>>,
-    /// Tasks of one service start at the same time and need the same image.
+    /// One permit per name, because the tasks of a service start at the same time and need the same
+    /// image.
     pulls: Limits<Reference>,
     /// Names of images for which the lookup has failed, and of registries that do not respond, with the
     /// time.
@@ -76,7 +94,7 @@ struct Shared {
     refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
     /// Keys for the images of containers without a service, and of builds.
     local_keys: watch::Sender<Vec<TrustedKey>>,
-    /// Different images can have the same layers.
+    /// One permit per layer, because different images can have the same layers.
     layers: Limits<Digest>,
     /// Downloads from each registry or node.
     downloads: Limits<String>,
@@ -103,22 +121,23 @@ impl ImagePuller {
         }
     }
 
-    /// Its client of registries.
+    /// The client with which the puller accesses registries.
     #[must_use]
     pub fn registry(&self) -> &Client {
         &self.shared.registry
     }
 
-    /// Sets who selects the sources of images. Downloads for tasks wait for it.
+    /// Sets the component that selects the sources of images. Downloads for tasks wait until it is
+    /// set.
     pub fn set_sources(&self, sources: Arc<dyn ImageSources>) {
         self.shared.sources.send_replace(Some(sources));
     }
 
     /// Waits until the agent has started.
     async fn sources(&self) -> Arc<dyn ImageSources> {
-        let mut sources = self.shared.sources.subscribe();
-        let sources = sources.wait_for(Option::is_some).await;
-        let sources = sources.ok().and_then(|sources| sources.clone());
+        let mut receiver = self.shared.sources.subscribe();
+        let current = receiver.wait_for(Option::is_some).await;
+        let sources = current.ok().and_then(|sources| sources.clone());
         sources.expect("the puller owns the sender")
     }
 
@@ -391,11 +410,13 @@ async fn store_layer(
     archive: &mut Archive,
     progress: OnProgress,
 ) -> Result<(), PullError> {
-    let from_registry = matches!(archive, Archive::Registry(_));
+    let source = match archive {
+        Archive::Registry(_) => LayerSource::Registry,
+        Archive::Node(..) => LayerSource::Node,
+    };
     let pull = pull.clone();
     let layer = layer.clone();
-    let receive =
-        move |reader| pull.receive(&layer, from_registry, reader, &mut |step| progress(step));
+    let receive = move |reader| pull.receive(&layer, source, reader, &mut |step| progress(step));
     store_with(name, archive, receive).await
 }
 
@@ -478,7 +499,8 @@ fn stalled() -> tonic::Status {
     tonic::Status::deadline_exceeded("it does not respond")
 }
 
-/// Received bytes since a time, from which the source has a limited time for [`PROGRESS_BYTES`].
+/// The bytes that a source has sent since `start`. It must reach [`PROGRESS_BYTES`] within
+/// [`PROGRESS_TIMEOUT`].
 struct Window {
     start: Instant,
     bytes: usize,
@@ -490,7 +512,7 @@ impl Window {
     }
 
     /// Starts the next window if the source makes progress. With an empty chunk, another node
-    /// reports that it waits for its own source. It notices itself if that stops.
+    /// reports that it waits for its own source. That node fails by itself if its source stalls.
     fn receive(&mut self, chunk: &Bytes, now: Instant) {
         self.bytes += chunk.len();
         if chunk.is_empty() || self.bytes >= PROGRESS_BYTES {

@@ -18,7 +18,8 @@ const READ_MAX: usize = 64;
 /// The annotation that distinguishes a bundle with a signature from one with a report.
 const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
 /// Media type and content of the configuration of an artifact that needs none.
-const EMPTY: (&str, &[u8]) = ("application/vnd.oci.empty.v1+json", b"{}");
+const EMPTY_TYPE: &str = "application/vnd.oci.empty.v1+json";
+const EMPTY_CONFIG: &[u8] = b"{}";
 
 /// The signatures in a repository.
 pub struct RegistrySignatures<'a> {
@@ -49,7 +50,7 @@ impl RegistrySignatures<'_> {
         Ok(verify(digests, &signatures, keys))
     }
 
-    /// Adds a signature in the format of its message. Those of other keys stay.
+    /// Adds a signature in the format of its message. Signatures of other keys stay.
     pub async fn add(&self, new: &Verified) -> Result<(), Error> {
         match signature::to_bundle(&new.signature, &new.key) {
             Some(bundle) => Box::pin(self.add_bundle(new, &bundle)).await,
@@ -75,14 +76,14 @@ impl RegistrySignatures<'_> {
             "schemaVersion": 2,
             "mediaType": OCI_MANIFEST,
             "artifactType": BUNDLE_V3,
-            "config": describe(EMPTY.0, EMPTY.1),
+            "config": describe(EMPTY_TYPE, EMPTY_CONFIG),
             "layers": [describe(BUNDLE_V3, bundle)],
             "subject": subject,
             "annotations": annotations,
         })
         .to_string()
         .into_bytes();
-        client.upload_document(&image, EMPTY.1, credentials).await?;
+        client.upload_document(&image, EMPTY_CONFIG, credentials).await?;
         client.upload_document(&image, bundle, credentials).await?;
         let name = self.by_digest(Digest::of(&manifest));
         client.put_manifest(&name, OCI_MANIFEST, &manifest, credentials).await?;
@@ -95,7 +96,8 @@ impl RegistrySignatures<'_> {
         self.add_to_index(new.digest, entry).await
     }
 
-    /// Lists a referrer for a registry that does not. The entries of other programs keep all their fields.
+    /// Adds a referrer to the index that replaces the referrers API in registries without it. The
+    /// entries of other programs keep all their fields.
     async fn add_to_index(&self, image: Digest, entry: Value) -> Result<(), Error> {
         let old = self.tagged(image, "").await?.unwrap_or_default();
         let old: Value = serde_json::from_slice(&old).unwrap_or_default();
@@ -147,7 +149,8 @@ impl RegistrySignatures<'_> {
         let mut best: Vec<Referrer> = Vec::new();
         let mut add = |page: Referrers| {
             best.extend(page.entries());
-            // Among equal ones the last stay, which are the newest in most registries.
+            // Among equally likely referrers the last ones stay, which are the newest in most
+            // registries.
             best.sort_by_key(likelihood);
             best.drain(..best.len().saturating_sub(READ_MAX));
         };
@@ -219,7 +222,7 @@ fn likelihood(referrer: &Referrer) -> u8 {
     match referrer.descriptor.annotations.get(PREDICATE_ANNOTATION) {
         Some(predicate) if predicate == SIGN_PREDICATE => 3,
         None if kind.starts_with(BUNDLE) || kind.contains(".cosign.artifact.sig") => 2,
-        None if ["", EMPTY.0, OCI_CONFIG].contains(&kind) => 1,
+        None if ["", EMPTY_TYPE, OCI_CONFIG].contains(&kind) => 1,
         Some(_) | None => 0,
     }
 }

@@ -1,4 +1,19 @@
 //! Transfers images between nodes: the service for other nodes, and its client.
+//!
+//! A node may only read an image for which the managers have given it a permission on the serving
+//! node ([`ImagePermissions`]). The permission can arrive after the request, which waits for it.
+//! The serving node may itself still be receiving the image: it then forwards each layer as it
+//! arrives, and sends empty chunks while it waits, so that the client does not give up.
+//!
+//! ```text
+//! client                          serving node
+//! GetImage(digest)           ->   waits for the permission
+//!                            <-   manifests, configuration, signatures
+//! GetLayer(digest, diff ID)  ->   checks that the layer belongs to the image
+//!                            <-   chunk, chunk, empty chunk, chunk, end of the stream
+//! ```
+//!
+//! The client verifies the documents and the layers by their digests.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -29,13 +44,13 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of requests of a node for an image that are served at the same time. Each one uses a
 /// thread. Requests for other images do not wait, because this image may itself arrive slowly.
 const REQUESTS_MAX: usize = 4;
-/// Maximum time for which a node may not read what it has requested. It gives up earlier if it
-/// receives nothing.
+/// Maximum time to wait for a node that does not read what it has requested. A node that receives
+/// nothing gives up earlier.
 const UNREAD_MAX: Duration = Duration::from_secs(60);
 /// Interval between empty chunks, which tell a node that the layer is still arriving here.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Duration of a permission to start downloads, from the last one. A removed node keeps its
-/// permissions until then.
+/// Time for which a permission allows new downloads. Each served layer renews it. A removed node
+/// keeps its permissions until they expire.
 const PERMISSION_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of permissions.
 const PERMISSIONS_MAX: usize = 10_000;
@@ -90,8 +105,7 @@ impl ImagePermissions {
                 changed.await;
             }
         };
-        let allowed = tokio::time::timeout(WAIT_MAX, allowed).await;
-        allowed.map_err(|_| {
+        tokio::time::timeout(WAIT_MAX, allowed).await.map_err(|_| {
             Status::permission_denied(format!("node {node} has no task that uses image {image}"))
         })
     }
@@ -177,13 +191,13 @@ impl ImageTransfer for ImageTransferService {
             alive_interval: self.alive_interval,
         };
         let permissions = self.permissions.clone();
-        // It continues without this request, until the node does not read.
+        // The thread outlives this call. It ends with the layer, or when the node stops reading.
         drop(on_thread(move || {
             if let Err(status) = sender.send(image, layer) {
-                // If the queue is full, the caller does not read.
+                // If the queue is full, the node has stopped reading and needs no error.
                 drop(sender.chunks.try_send(Err(status)));
             }
-            // The node needs the next layer, however long this one has taken.
+            // The permission is renewed for the next layer, however long this layer has taken.
             permissions.allow(node, image);
             drop(permit);
         }));
@@ -270,8 +284,7 @@ impl Peer {
 
     async fn image(&self, image: Digest) -> Result<GetImageResponse, Status> {
         let digest = image.to_string();
-        let response = self.client.clone().get_image(GetImageRequest { digest }).await?;
-        Ok(response)
+        self.client.clone().get_image(GetImageRequest { digest }).await
     }
 
     pub(crate) async fn signatures(&self, image: Digest) -> Result<Vec<Signature>, Status> {
@@ -290,8 +303,7 @@ impl Peer {
     pub(crate) async fn layer(&self, image: Digest, layer: Digest) -> Result<LayerStream, Status> {
         let request =
             GetLayerRequest { image_digest: image.to_string(), diff_id: layer.to_string() };
-        let response = self.client.clone().get_layer(request).await?;
-        Ok(LayerStream(response))
+        self.client.clone().get_layer(request).await.map(LayerStream)
     }
 }
 
@@ -390,7 +402,9 @@ mod tests {
             assert!(first.chunk.is_empty(), "the layer has not arrived here");
         }
         let archive = source.open_layer(missing.diff_id, Duration::ZERO).unwrap().unwrap();
-        let receiving = on_thread(move || pull.receive(&missing, false, archive, &mut |_| {}));
+        let receiving = on_thread(move || {
+            pull.receive(&missing, image::LayerSource::Node, archive, &mut |_| {})
+        });
         let sending = async {
             let mut bytes = 0;
             while let Some(chunk) = chunks.next().await {

@@ -82,7 +82,7 @@ impl Planner<'_> {
             copies.extend(remote);
         }
         if copies[0].sources.is_empty() {
-            // The context is not transferred for it.
+            // Without local sources, the context need not be transferred for this step.
             copies[0].from = Source::Scratch;
         }
         self.step(state, at, Operation::Copy(copies), created_by);
@@ -245,7 +245,7 @@ impl Planner<'_> {
             MountKind::Cache if id.is_empty() => id.clone_from(&target),
             MountKind::Secret => {
                 if id.is_empty() {
-                    // `source` is an old name.
+                    // The option `source` is an old name of `id`.
                     let of_target = base_name(&target);
                     id = Some(std::mem::take(&mut path))
                         .filter(|name| !name.is_empty())

@@ -70,7 +70,8 @@ impl Planner<'_> {
             Instruction::Entrypoint(command) => {
                 state.config.entrypoint = self.command(state, at, command);
                 if !state.has_cmd {
-                    // Those of the base are arguments for its own entrypoint.
+                    // The command of the base image contains arguments for the entrypoint of that
+                    // image.
                     state.config.cmd.clear();
                 }
                 state.note(history::quoted("ENTRYPOINT", &state.config.entrypoint));
@@ -134,11 +135,13 @@ impl Planner<'_> {
         at: &Located<Instruction>,
         pairs: &[(String, String)],
     ) -> Result<Vec<(String, String)>, Error> {
-        let expanded = pairs.iter().map(|(name, value)| {
-            let name = self.word(state, at, name)?;
-            Ok((name, self.word(state, at, value)?))
-        });
-        expanded.collect()
+        pairs
+            .iter()
+            .map(|(name, value)| {
+                let name = self.word(state, at, name)?;
+                Ok((name, self.word(state, at, value)?))
+            })
+            .collect()
     }
 
     fn arg(

@@ -1,7 +1,14 @@
 //! Keeps the copies of images that the managers want on this node.
 //!
-//! The list of the managers is all the state: an image has sources in it until this node has reported
-//! it with all signatures.
+//! The list from the managers is the only state. It names sources for an image until this node has
+//! reported the image with all its signatures. The node protects every listed image from removal,
+//! and downloads those that have sources, one at a time:
+//!
+//! ```text
+//! list: web, sources A and B   downloads the image and its signatures from A, or else from B
+//! list: web, no sources        keeps the image
+//! list: empty                  the image can be removed again
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -42,7 +49,8 @@ impl ImagePuller {
         tokio::join!(self.protect_copies(), downloading);
     }
 
-    /// Gives the tag of a task to an image that has arrived as a copy. The task does not need it.
+    /// Gives the tag of a task to an image that has arrived as a copy. An error is only logged,
+    /// because the task finds the image by its digest.
     pub(super) async fn tag_copy(&self, name: &Reference) {
         let images = self.shared.images.clone();
         let tag = name.clone();
@@ -76,7 +84,8 @@ impl ImagePuller {
     /// Downloads one image at a time, which leaves most of the disk and the network to tasks.
     async fn download_copies(&self, shortage: &(dyn Fn() -> Option<String> + Sync)) {
         let mut copies = self.shared.copies.subscribe();
-        // The time of the next attempt, and the delay before it. Other sources start again without one.
+        // For each copy, the time of the next attempt and the delay before it. The sources are part
+        // of the key, so a copy with new sources is tried immediately.
         let mut retries: BTreeMap<ImageCopy, (Instant, Duration)> = BTreeMap::new();
         loop {
             let mut missing = copies.borrow_and_update().clone().unwrap_or_default();
@@ -84,7 +93,7 @@ impl ImagePuller {
             retries.retain(|copy, _| missing.contains(copy));
             let due_at = |copy: &ImageCopy| retries.get(copy).map(|(time, _)| *time);
             let Some(copy) = missing.into_iter().min_by_key(due_at) else {
-                // The puller owns the sender.
+                // This cannot fail, because the puller owns the sender.
                 copies.changed().await.ok();
                 continue;
             };

@@ -46,6 +46,7 @@ impl Untrusted {
         Self { reason, image: image.to_owned(), keys: ids.join(" or "), problem: String::new() }
     }
 
+    /// Adds a failed step of the search to the message.
     fn after(mut self, action: &str, error: impl std::fmt::Display) -> Self {
         self.problem = format!("{}; failed to {action}: {error}", self.problem);
         self
@@ -53,7 +54,7 @@ impl Untrusted {
 }
 
 /// An image that needs a signature of one of its digests.
-struct Sought<'a> {
+struct SignatureSearch<'a> {
     image: &'a Reference,
     id: ImageId,
     digests: Vec<Digest>,
@@ -61,7 +62,7 @@ struct Sought<'a> {
 }
 
 /// The keys of which an image needs a signature; `None` if it needs none.
-fn applying(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
+fn required_keys(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
     let mut keys = keys.iter().filter(|key| key.applies_to(name)).peekable();
     keys.peek()?;
     // A kind of key that only newer versions know verifies nothing.
@@ -83,7 +84,8 @@ impl ImagePuller {
         let Some(keys) = self.keys_for(name).await else {
             return Ok(());
         };
-        // Others report a missing image, and check one that has no registry.
+        // Nothing can be searched for a missing image or a name without a registry. Later steps
+        // report the first, and `check_trust` checks the second.
         let (Ok(id), Ok(image)) = (self.shared.images.resolve(name), name.parse()) else {
             return Ok(());
         };
@@ -104,13 +106,13 @@ impl ImagePuller {
         }
         let untrusted = Untrusted::new(reason, name, &keys);
         let login = sources.credentials.and_then(|json| serde_json::from_slice(&json).ok());
-        let sought = Sought {
+        let search = SignatureSearch {
             image: &image,
             id,
             digests: self.shared.images.signed(&id).digests,
             keys: &keys,
         };
-        let found = Box::pin(self.search(sought, &sources.nodes, login.as_ref(), untrusted)).await;
+        let found = Box::pin(self.search(search, &sources.nodes, login.as_ref(), untrusted)).await;
         found.inspect_err(|error| {
             let mut refusals = refusals();
             refusals.retain(|_, (end, _)| end.elapsed() < LOOKUP_PAUSE);
@@ -133,7 +135,7 @@ impl ImagePuller {
         index: Option<Digest>,
         login: Option<&Credentials>,
     ) -> Result<(), Untrusted> {
-        let Some(keys) = applying(&self.shared.local_keys.borrow(), name) else {
+        let Some(keys) = required_keys(&self.shared.local_keys.borrow(), name) else {
             return Ok(());
         };
         let mut signed = self.shared.images.signed(&id);
@@ -148,18 +150,18 @@ impl ImagePuller {
         else {
             return Err(untrusted);
         };
-        let sought = Sought { image: &image, id, digests: signed.digests, keys: &keys };
-        self.search(sought, &[], login, untrusted).await
+        let search = SignatureSearch { image: &image, id, digests: signed.digests, keys: &keys };
+        self.search(search, &[], login, untrusted).await
     }
 
     /// Whether [`Self::verify_local`] needs a signature.
     #[must_use]
     pub fn verifies_local(&self, name: &str) -> bool {
-        applying(&self.shared.local_keys.borrow(), name).is_some()
+        required_keys(&self.shared.local_keys.borrow(), name).is_some()
     }
 
     async fn keys_for(&self, name: &str) -> Option<Vec<PublicKey>> {
-        applying(&self.sources().await.trusted_keys().await, name)
+        required_keys(&self.sources().await.trusted_keys().await, name)
     }
 
     fn verify_stored(&self, id: ImageId, keys: &[PublicKey]) -> Result<(), Unverified> {
@@ -170,7 +172,7 @@ impl ImagePuller {
     /// Asks the other nodes and then the registry, and stores the signature.
     async fn search(
         &self,
-        Sought { image, id, digests, keys }: Sought<'_>,
+        SignatureSearch { image, id, digests, keys }: SignatureSearch<'_>,
         nodes: &[(NodeId, IpAddr)],
         credentials: Option<&Credentials>,
         mut untrusted: Untrusted,

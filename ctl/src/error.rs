@@ -1,15 +1,19 @@
 //! Errors of commands: a message for users and an exit code for scripts.
 
+pub(crate) mod texts;
+
 use std::path::PathBuf;
 
-use crate::output;
+use proto::Reason;
 use template::TemplateError;
 
-/// Exit code of `run` if the program of the container was not executed, so that it differs from those of
-/// most programs.
+use crate::output;
+
+/// Exit code of `run` if the program of the container was not executed. Few programs use this code
+/// themselves.
 pub(crate) const NOT_EXECUTED: u8 = 125;
 /// Maximum number of retries after concurrent changes to an object.
-pub(crate) const STALE_RETRIES_MAX: usize = 10;
+const STALE_RETRIES_MAX: usize = 10;
 
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -88,9 +92,12 @@ impl Error {
         }
     }
 
-    /// True if the object changed after it was read. The caller can read it again and retry.
-    pub(crate) fn is_stale(&self) -> bool {
-        matches!(self, Self::Refused(status) if status.code() == tonic::Code::Aborted)
+    /// The reason that the daemon gave for refusing the request.
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Refused(status) => Reason::of(status).or_else(|| texts::reason(status)),
+            _ => None,
+        }
     }
 
     /// True if the object does not exist.
@@ -100,11 +107,7 @@ impl Error {
 
     /// True if the daemon is not a manager, and the request concerns the cluster.
     pub(crate) fn needs_manager(&self) -> bool {
-        let is_no_manager = |status: &tonic::Status| {
-            status.code() == tonic::Code::FailedPrecondition
-                && status.message().starts_with("this node is not a swarm manager")
-        };
-        matches!(self, Self::Refused(status) if is_no_manager(status))
+        self.reason() == Some(Reason::NotManager)
     }
 
     /// Success without errors, otherwise the only error or all of them.
@@ -117,6 +120,21 @@ impl Error {
     }
 }
 
+/// Runs `change`, which reads an object and writes it back. Repeats it if the managers refuse the
+/// write because the object has changed in between.
+pub(crate) async fn retry_if_stale<T>(
+    change: impl AsyncFn() -> Result<T, Error>,
+) -> Result<T, Error> {
+    for _ in 0..STALE_RETRIES_MAX {
+        match change().await {
+            Err(Error::Refused(status)) if status.code() == tonic::Code::Aborted => {}
+            result => return result,
+        }
+    }
+    change().await
+}
+
+/// The text of a status for the user, with advice where the daemon cannot give it.
 fn message(status: &tonic::Status) -> String {
     if let Some(transport::tls::CertificateRejection::OurCertificate) =
         transport::tls::refusal(status)
@@ -125,29 +143,21 @@ fn message(status: &tonic::Status) -> String {
                 `swarmctl client create` on a manager"
             .to_owned();
     }
-    // Local users may call everything that the daemon knows, and operators all that swarmctl sends to nodes.
-    let unknown = [
-        "a local user may not call ",
-        "a remote operator may not call /swarm.containers.",
-        "a remote operator may not call /swarm.daemon.v1.",
-        "a remote operator may not call /swarm.local.v1.",
-    ];
-    let operation = |denied| status.message().strip_prefix(denied);
-    if let Some(operation) = unknown.into_iter().find_map(operation) {
+    if let Some(operation) = texts::unknown_operation(status) {
         return format!(
             "the daemon does not support this command ({operation}): it has an earlier version than \
              swarmctl, upgrade it"
         );
     }
-    // Errors of the daemon have no source.
+    // Only a status that the transport has created on this side has a source.
     let is_of_connection = std::error::Error::source(status).is_some()
         && matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown);
     match status.message() {
         "" => format!("the daemon returned {:?} without a message", status.code()),
-        message if message.starts_with("h2 protocol error") || message == "transport error" => {
+        _ if texts::is_lost_connection(status) => {
             "lost the connection to the daemon: containers keep running".to_owned()
         }
-        message if message.starts_with("a remote reader may not call ") => {
+        message if texts::is_denied_to_reader(status) => {
             format!("{message}: use a client with the role operator, or run it on a manager")
         }
         message if is_of_connection => format!("lost the connection to the daemon: {message}"),
@@ -162,6 +172,28 @@ fn lines(errors: &[Error]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_stale_versions_are_retried() {
+        for (code, expected) in
+            [(tonic::Code::Aborted, STALE_RETRIES_MAX + 1), (tonic::Code::NotFound, 1)]
+        {
+            let attempts = std::cell::Cell::new(0);
+            let change = async || -> Result<(), Error> {
+                attempts.set(attempts.get() + 1);
+                Err(tonic::Status::new(code, "refused").into())
+            };
+            retry_if_stale(change).await.unwrap_err();
+            assert_eq!(attempts.get(), expected, "{code:?}");
+        }
+    }
+
+    #[test]
+    fn reason_in_the_metadata_needs_no_known_text() {
+        let status = tonic::Status::failed_precondition("another text");
+        assert!(!Error::from(status.clone()).needs_manager());
+        assert!(Error::from(Reason::NotManager.attach(status)).needs_manager());
+    }
 
     #[test]
     fn reader_learns_the_role_that_it_needs() {

@@ -11,6 +11,7 @@ mod commands;
 mod connection;
 mod error;
 mod flags;
+mod home;
 mod output;
 #[cfg(test)]
 #[path = "../../tests/released/commands.rs"]

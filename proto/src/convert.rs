@@ -20,11 +20,13 @@ mod route;
 mod service;
 mod stack;
 mod task;
+mod view;
 mod volume_move;
 
 pub use event::{decode_event, encode_event};
 pub use task::{decode_task_with_spec, encode_task_without_spec};
 use types::Meta;
+pub use view::{MoveView, NodeView, ServiceView};
 
 use crate::objects;
 use field::{Field, decode};

@@ -5,12 +5,14 @@
 
 pub mod convert;
 mod fingerprint;
+mod reason;
 pub mod rpc;
 
 use prost::bytes::Bytes;
 
 pub use convert::ConvertError;
 pub use fingerprint::fingerprint;
+pub use reason::Reason;
 
 /// Metadata key with the leader's address, in the response of other managers.
 pub const LEADER_KEY: &str = "swarm-leader";
@@ -40,6 +42,7 @@ pub const SHELL_KEY: &str = "swarm-shell";
 /// Metadata key with the exit code of a command that starts a container, in errors: 126 or 127 if its
 /// program cannot be executed.
 pub const EXIT_CODE_KEY: &str = "swarm-exit-code";
+
 /// Metadata key with the permission for a request that a manager sends to the node of a container.
 pub const PERMISSION_KEY: &str = "swarm-permission";
 

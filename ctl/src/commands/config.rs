@@ -4,14 +4,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use proto::control as wire;
-use types::{Config, ConfigId, ConfigSpec};
+use types::{Config, ConfigId, ConfigSpec, Service};
 
 use crate::commands::content::commands::{self, ContentKind};
 use crate::commands::content::{self, template_driver};
-use crate::connection::connect::{Connection, Host};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::parse::key_value;
-use crate::output;
 
 /// The subcommands of `swarmctl config`.
 pub(crate) type Command = commands::Command<ConfigId>;
@@ -34,24 +33,6 @@ pub(crate) struct Create {
     template_driver: Option<bool>,
 }
 
-impl Create {
-    async fn run(self, host: &Host) -> Result<(), Error> {
-        let spec = ConfigSpec {
-            name: self.name,
-            labels: self.label.into_iter().collect(),
-            driver: None,
-            templated: self.template_driver.unwrap_or_default(),
-        };
-        let request = wire::CreateConfigRequest {
-            spec: Some((&spec).into()),
-            data: content::read(&self.file)?,
-        };
-        let connection = host.connect().await?;
-        let response = connection.control().create_config(request).await?;
-        Ok(output::line(response.config.unwrap_or_default().id)?)
-    }
-}
-
 impl ContentKind for ConfigId {
     type Create = Create;
 
@@ -59,8 +40,24 @@ impl ContentKind for ConfigId {
     const VALUE_NAME: &'static str = "CONFIG";
     const EXAMPLE: &'static str = "app.conf";
 
-    async fn create(command: Create, host: &Host) -> Result<(), Error> {
-        command.run(host).await
+    fn describe(arguments: Create) -> Result<(ConfigSpec, Option<Vec<u8>>), Error> {
+        let spec = ConfigSpec {
+            name: arguments.name,
+            labels: arguments.label.into_iter().collect(),
+            driver: None,
+            templated: arguments.template_driver.unwrap_or_default(),
+        };
+        Ok((spec, Some(content::read(&arguments.file)?)))
+    }
+
+    async fn create(
+        connection: &Connection,
+        spec: &ConfigSpec,
+        data: Option<Vec<u8>>,
+    ) -> Result<String, Error> {
+        let data = data.unwrap_or_default();
+        let request = wire::CreateConfigRequest { spec: Some(spec.into()), data };
+        Ok(connection.control().create_config(request).await?.config.unwrap_or_default().id)
     }
 
     async fn list(
@@ -68,16 +65,12 @@ impl ContentKind for ConfigId {
         filters: Vec<wire::Filter>,
     ) -> Result<Vec<Config>, Error> {
         let request = wire::ListConfigsRequest { filters };
-        let list = connection.control().list_configs(request).await?;
-        let found = list.configs.into_iter();
-        Ok(found.map(Config::try_from).collect::<Result<_, _>>()?)
+        Ok(connection.control().list_configs(request).await?.into_configs()?)
     }
 
     async fn get(connection: &Connection, key: &str) -> Result<Config, Error> {
-        let key = key.to_owned();
-        let request = wire::GetConfigRequest { key };
-        let found = connection.control().get_config(request).await?;
-        Ok(Config::try_from(found.config.unwrap_or_default())?)
+        let request = wire::GetConfigRequest { key: key.to_owned() };
+        Ok(connection.control().get_config(request).await?.into_config()?)
     }
 
     async fn update(
@@ -85,7 +78,7 @@ impl ContentKind for ConfigId {
         changed: &Config,
         data: Option<Vec<u8>>,
         services: Option<wire::ServiceSelection>,
-    ) -> Result<Vec<proto::objects::Service>, Error> {
+    ) -> Result<Vec<Service>, Error> {
         let request = wire::UpdateConfigRequest {
             id: changed.id.to_string(),
             version: changed.meta.version.index,
@@ -93,8 +86,7 @@ impl ContentKind for ConfigId {
             data,
             services,
         };
-        let updated = connection.control().update_config(request).await?;
-        Ok(updated.services)
+        Ok(connection.control().update_config(request).await?.into_services()?)
     }
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {

@@ -85,11 +85,10 @@ impl RestartFlags {
 
 /// Names of the services that use a secret or config.
 pub(crate) async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
-    let control = connection.control();
-    let list = control.list_services(ListServicesRequest::default());
+    let list = connection.control().list_services(ListServicesRequest::default()).await?;
     let mut names = vec![];
-    for view in list.await?.services {
-        let spec = Service::try_from(view.service.unwrap_or_default())?.spec;
+    for view in list.into_views()? {
+        let spec = view.service.spec;
         if spec.task.container.contents().any(|used| used.id == id) {
             names.push(spec.name);
         }
@@ -241,11 +240,10 @@ fn change_labels(
 async fn wait(
     connection: &Connection,
     wait: WaitFlags,
-    services: Vec<proto::objects::Service>,
+    services: Vec<Service>,
 ) -> Result<(), Error> {
     let mut errors = vec![];
     for service in services {
-        let service = Service::try_from(service)?;
         let operation = match service.update_state() {
             Some(UpdateState::RollbackStarted) => Operation::Rollback,
             _ => Operation::Update,
@@ -277,9 +275,10 @@ fn reshape(spec: &mut Value, is_templated: bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use types::secret::ContentVersion;
     use types::{Meta, Secret, SecretBytes, SecretId, SecretSpec};
+
+    use super::*;
 
     #[test]
     fn unknown_labels_cannot_be_removed() {

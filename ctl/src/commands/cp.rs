@@ -11,6 +11,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
+use proto::Reason;
 use proto::containers::GetFileRequest;
 use proto::containers::containers_client::ContainersClient;
 use rustix::fs::FileType;
@@ -26,9 +27,6 @@ use chunks::channel;
 use location::Location;
 use plan::{Copied, Destination, Existing};
 use transfer::{Sink, Source};
-
-/// Start of the daemon's error for a missing file. A missing container has the same code.
-const NO_FILE: &str = "Could not find the file";
 
 /// Time between two updates of the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
@@ -70,7 +68,7 @@ impl Cp {
             let problem = "must specify at least one container source";
             return Err(Error::Usage(problem.to_owned()));
         }
-        // Before the daemon is used, as in Docker.
+        // As in Docker, a local destination is checked before the daemon is contacted.
         let existing = match &destination {
             Location::Local(path) => Some(local::destination(path)?),
             Location::Stream if std::io::stdout().is_terminal() => {
@@ -114,8 +112,8 @@ impl Cp {
             },
         };
         let is_shown = !self.quiet && std::io::stderr().is_terminal();
-        let copied = copy(source, sink, is_shown).await;
-        let bytes = copied.map_err(|error| named(error, &destination))?;
+        let bytes =
+            copy(source, sink, is_shown).await.map_err(|error| named(error, &destination))?;
         if is_shown {
             let size = human::size(bytes);
             output::note(format!("Successfully copied {size} to {destination}"));
@@ -153,10 +151,9 @@ fn named(error: Error, location: &Location) -> Error {
     let Location::Container { key, .. } = location else {
         return error;
     };
-    let text = error.to_string();
-    match text.rsplit_once(" in container ") {
-        Some((file, _)) if file.starts_with(NO_FILE) => {
-            Error::Failed(format!("{file} in container {key}"))
+    match error.to_string().rsplit_once(" in container ") {
+        Some((start, _)) if error.reason() == Some(Reason::NoFile) => {
+            Error::Failed(format!("{start} in container {key}"))
         }
         _ => error,
     }
@@ -165,18 +162,16 @@ fn named(error: Error, location: &Location) -> Error {
 /// Finds out what exists at the destination in a container.
 async fn find(client: &ContainersClient, key: &str, path: &str) -> Result<Destination, Error> {
     let mut found = path.to_owned();
+    // The second request is for the target of a symbolic link.
     for _ in 0..2 {
         let request = GetFileRequest { path: found.clone() };
-        let file = match client.get_file(request).await {
+        let file = match client.get_file(request).await.map_err(Error::from) {
             Ok(file) => file,
-            Err(status)
-                if status.code() == Code::NotFound && !status.message().starts_with(NO_FILE) =>
-            {
-                return Err(status.into());
-            }
-            // Also a file with a slash behind its name. Other problems appear when the files are copied.
-            Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => break,
-            Err(status) => return Err(status.into()),
+            Err(error) if error.reason() == Some(Reason::NoFile) => break,
+            // The daemon also rejects a file with a slash behind its name. Other problems of the
+            // path appear when the files are copied.
+            Err(Error::Refused(status)) if status.code() == Code::InvalidArgument => break,
+            Err(error) => return Err(error),
         };
         let existing = match FileType::from_raw_mode(file.mode) {
             FileType::Directory => Existing::Directory,
@@ -220,7 +215,8 @@ async fn copy(source: Source, sink: Sink, is_shown: bool) -> Result<u64, Error> 
     let result = loop {
         tokio::select! {
             result = &mut copying => break result,
-            // The destination removes incomplete files, which can take longer than the user waits.
+            // After the first Ctrl-C, the destination removes incomplete files. A second Ctrl-C
+            // does not wait for that.
             _ = interrupts.recv() => {
                 if std::mem::replace(&mut is_interrupted, true) {
                     break Err(transfer::interrupted());

@@ -85,7 +85,7 @@ impl Doctor {
             None => output::write(&page(nodes, &findings))?,
         }
         if findings.iter().any(|(_, finding)| finding.is_error) {
-            // The errors are the output.
+            // The output already shows the errors, so only the exit code remains.
             Err(Error::Several(vec![]))
         } else {
             Ok(())
@@ -113,15 +113,23 @@ async fn without_daemon(error: &Error) -> Vec<OfNode> {
     let remedy =
         "start it with `systemctl start swarmd`, and see its log with `journalctl -u swarmd`";
     let mut findings = vec![Finding::error("daemon", error.to_string(), remedy)];
-    findings.extend(machine(STATE_DIR_DEFAULT.to_owned(), true).await);
+    findings.extend(machine(STATE_DIR_DEFAULT.to_owned(), Ports::MustBeFree).await);
     of_node(findings)
 }
 
-/// Checks this machine, and that the ports of a node are free.
-async fn machine(state_dir: String, with_ports: bool) -> Vec<Finding> {
+/// The expected state of the ports that a node listens on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ports {
+    /// The machine is not in a swarm yet.
+    MustBeFree,
+    InUse,
+}
+
+/// Checks this machine.
+async fn machine(state_dir: String, ports: Ports) -> Vec<Finding> {
     let check = move || {
         let mut findings = host_check::check(Path::new(&state_dir), Timestamp::now());
-        if with_ports {
+        if ports == Ports::MustBeFree {
             findings.extend(host_check::check_ports());
         }
         findings
@@ -155,10 +163,9 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
             }
         }
     }
-    let ignored = status.ignored_settings.iter().cloned().map(Finding::from);
-    findings.extend(of_node(ignored.collect()));
-    let is_free = status.state() == State::Inactive;
-    findings.extend(of_node(machine(status.state_dir, is_free).await));
+    findings.extend(of_node(node::ignored_settings(&status)));
+    let ports = if status.state() == State::Inactive { Ports::MustBeFree } else { Ports::InUse };
+    findings.extend(of_node(machine(status.state_dir, ports).await));
     Ok((1, findings))
 }
 

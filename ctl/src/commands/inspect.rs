@@ -5,7 +5,7 @@ use proto::control::GetTaskRequest;
 use serde_json::Value;
 use tonic::Code;
 use types::docker_names::SERVICE_NAME_LABEL;
-use types::{ConfigId, SecretId, Task};
+use types::{ConfigId, SecretId};
 
 use crate::commands::{content, image, network, node, service, volume};
 use crate::connection::connect::{Connection, Host};
@@ -138,13 +138,7 @@ impl Kind {
             Self::Volume => volume::inspect::find(connection, key).await,
             Self::Service => service::inspect::find(connection, key).await,
             Self::Task => {
-                let task = connection
-                    .control()
-                    .get_task(GetTaskRequest { key })
-                    .await?
-                    .task
-                    .unwrap_or_default();
-                Ok(json(Task::try_from(task)?))
+                Ok(json(connection.control().get_task(GetTaskRequest { key }).await?.into_task()?))
             }
             Self::Node => node::inspect::find(connection, key).await,
             Self::Secret => content::find::<SecretId>(connection, &key).await,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
-use tonic::{Response, Status};
+use tonic::Status;
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 
@@ -79,7 +79,7 @@ pub(crate) struct Ls {
 
 impl Ls {
     async fn run(self, connection: &Connection) -> Result<(), Error> {
-        let list = list(connection, false).await?;
+        let list = list(connection).await?;
         let now = Timestamp::now();
         let rows = list.routes.iter().map(|route| {
             let cells = [
@@ -104,14 +104,19 @@ impl Ls {
     }
 }
 
-async fn request(connection: &Connection, checks_dns: bool) -> Result<ListRoutesResponse, Status> {
-    let request = ListRoutesRequest { checks_dns };
-    connection.control().list_routes(request).await
+/// The routes and the proxies.
+pub(crate) async fn list(connection: &Connection) -> Result<RouteList, Error> {
+    decode(connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await)
 }
 
-/// Managers of earlier versions have no routes.
-pub(crate) async fn list(connection: &Connection, checks_dns: bool) -> Result<RouteList, Error> {
-    match request(connection, checks_dns).await {
+/// Like [`list`], but the manager also checks the DNS records of the hosts.
+pub(crate) async fn list_with_dns(connection: &Connection) -> Result<RouteList, Error> {
+    decode(connection.control().list_routes(ListRoutesRequest { checks_dns: true }).await)
+}
+
+/// Managers of earlier versions refuse the request, which means that they have no routes.
+fn decode(response: Result<ListRoutesResponse, Status>) -> Result<RouteList, Error> {
+    match response {
         Err(status)
             if matches!(
                 status.code(),
@@ -124,10 +129,11 @@ pub(crate) async fn list(connection: &Connection, checks_dns: bool) -> Result<Ro
     }
 }
 
-/// Prints the state of the routes of deployed services. Their change has happened, so errors are ignored.
+/// Prints the state of the routes of deployed services. The deployment has already succeeded, so
+/// errors are ignored.
 pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     if specs.iter().any(ServiceSpec::has_routes)
-        && let Ok(list) = list(connection, false).await
+        && let Ok(list) = list(connection).await
     {
         for status in
             list.routes.iter().filter(|route| specs.iter().any(|spec| spec.name == route.service))
@@ -142,16 +148,13 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     }
 }
 
-/// The routes of these services that have no valid certificate. Fails if the manager does not tell.
+/// The routes of these services that have no valid certificate. Fails if the request does.
 async fn without_certificate(
     connection: &Connection,
     specs: &[ServiceSpec],
     now: Timestamp,
 ) -> Result<Vec<RouteStatus>, Error> {
-    if !specs.iter().any(ServiceSpec::has_routes) {
-        return Ok(vec![]);
-    }
-    let listed = request(connection, false).await?;
+    let listed = connection.control().list_routes(ListRoutesRequest { checks_dns: false }).await?;
     let mut routes = RouteList::try_from(listed)?.routes;
     routes.retain(|route| {
         route.route.tls != Tls::Off
@@ -166,6 +169,9 @@ pub(crate) async fn warn_of_certificates(
     connection: &Connection,
     specs: &[ServiceSpec],
 ) -> Result<(), Error> {
+    if !specs.iter().any(ServiceSpec::has_routes) {
+        return Ok(());
+    }
     let now = Timestamp::now();
     for status in without_certificate(connection, specs, now).await? {
         let host = &status.route.host;
@@ -177,6 +183,9 @@ pub(crate) async fn warn_of_certificates(
 
 /// Waits until each route of these services has a valid certificate, or one cannot get it.
 pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Result<(), Error> {
+    if !specs.iter().any(ServiceSpec::has_routes) {
+        return Ok(());
+    }
     let mut is_announced = false;
     loop {
         let now = Timestamp::now();

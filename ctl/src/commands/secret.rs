@@ -6,14 +6,13 @@ use clap::Args;
 use proto::control as wire;
 use seal::{Plain, SealKey};
 use types::secret::Driver;
-use types::{Secret, SecretId, SecretSpec};
+use types::{Secret, SecretId, SecretSpec, Service};
 
 use crate::commands::content::commands::{self, ContentKind};
 use crate::commands::content::{self, template_driver};
-use crate::connection::connect::{Connection, Host};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::parse::key_value;
-use crate::output;
 
 /// The subcommands of `swarmctl secret`.
 pub(crate) type Command = commands::Command<SecretId>;
@@ -44,9 +43,15 @@ pub(crate) struct Create {
     template_driver: Option<bool>,
 }
 
-impl Create {
-    async fn run(self, host: &Host) -> Result<(), Error> {
-        let content = match (&self.file, &self.driver) {
+impl ContentKind for SecretId {
+    type Create = Create;
+
+    const COMMAND: &'static str = "secret";
+    const VALUE_NAME: &'static str = "SECRET";
+    const EXAMPLE: &'static str = "db-password";
+
+    fn describe(arguments: Create) -> Result<(SecretSpec, Option<Vec<u8>>), Error> {
+        let data = match (&arguments.file, &arguments.driver) {
             (Some(file), None) => Some(content::read(file)?),
             (None, Some(_)) => None,
             (Some(_), Some(_)) => {
@@ -58,33 +63,24 @@ impl Create {
                 return Err(Error::Usage("FILE is required: use - for standard input".to_owned()));
             }
         };
+        let options = arguments.driver_opt.into_iter().collect();
         let spec = SecretSpec {
-            name: self.name,
-            labels: self.label.into_iter().collect(),
-            driver: self
-                .driver
-                .map(|name| Driver { name, options: self.driver_opt.into_iter().collect() }),
-            templated: self.template_driver.unwrap_or_default(),
+            name: arguments.name,
+            labels: arguments.label.into_iter().collect(),
+            driver: arguments.driver.map(|name| Driver { name, options }),
+            templated: arguments.template_driver.unwrap_or_default(),
         };
-        let connection = host.connect().await?;
-        let request = wire::CreateSecretRequest {
-            spec: Some((&spec).into()),
-            sealed: seal(&connection, &spec.name, content).await?,
-        };
-        let response = connection.control().create_secret(request).await?;
-        Ok(output::line(response.secret.unwrap_or_default().id)?)
+        Ok((spec, data))
     }
-}
 
-impl ContentKind for SecretId {
-    type Create = Create;
-
-    const COMMAND: &'static str = "secret";
-    const VALUE_NAME: &'static str = "SECRET";
-    const EXAMPLE: &'static str = "db-password";
-
-    async fn create(command: Create, host: &Host) -> Result<(), Error> {
-        command.run(host).await
+    async fn create(
+        connection: &Connection,
+        spec: &SecretSpec,
+        data: Option<Vec<u8>>,
+    ) -> Result<String, Error> {
+        let sealed = seal(connection, &spec.name, data).await?;
+        let request = wire::CreateSecretRequest { spec: Some(spec.into()), sealed };
+        Ok(connection.control().create_secret(request).await?.secret.unwrap_or_default().id)
     }
 
     async fn list(
@@ -92,16 +88,12 @@ impl ContentKind for SecretId {
         filters: Vec<wire::Filter>,
     ) -> Result<Vec<Secret>, Error> {
         let request = wire::ListSecretsRequest { filters };
-        let list = connection.control().list_secrets(request).await?;
-        let found = list.secrets.into_iter();
-        Ok(found.map(Secret::try_from).collect::<Result<_, _>>()?)
+        Ok(connection.control().list_secrets(request).await?.into_secrets()?)
     }
 
     async fn get(connection: &Connection, key: &str) -> Result<Secret, Error> {
-        let key = key.to_owned();
-        let request = wire::GetSecretRequest { key };
-        let found = connection.control().get_secret(request).await?;
-        Ok(Secret::try_from(found.secret.unwrap_or_default())?)
+        let request = wire::GetSecretRequest { key: key.to_owned() };
+        Ok(connection.control().get_secret(request).await?.into_secret()?)
     }
 
     async fn update(
@@ -109,7 +101,7 @@ impl ContentKind for SecretId {
         changed: &Secret,
         data: Option<Vec<u8>>,
         services: Option<wire::ServiceSelection>,
-    ) -> Result<Vec<proto::objects::Service>, Error> {
+    ) -> Result<Vec<Service>, Error> {
         let sealed = seal(connection, &changed.spec.name, data).await?;
         let request = wire::UpdateSecretRequest {
             id: changed.id.to_string(),
@@ -118,8 +110,7 @@ impl ContentKind for SecretId {
             sealed,
             services,
         };
-        let updated = connection.control().update_secret(request).await?;
-        Ok(updated.services)
+        Ok(connection.control().update_secret(request).await?.into_services()?)
     }
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {

@@ -18,7 +18,8 @@ mod services;
 
 use clap::Subcommand;
 use compose::Object;
-use proto::control::{Filter, ListServicesRequest, ServiceView};
+use proto::control::{Filter, ListServicesRequest};
+use proto::convert::ServiceView;
 use types::change_plan::ObjectPlan;
 use types::stack::STACK_LABEL;
 
@@ -70,14 +71,13 @@ async fn services(
 ) -> Result<Vec<ServiceView>, Error> {
     filters.push(Filter { key: "label".to_owned(), value: format!("{STACK_LABEL}={stack}") });
     let request = ListServicesRequest { filters };
-    let list = connection.control().list_services(request).await?;
-    Ok(list.services)
+    Ok(connection.control().list_services(request).await?.into_views()?)
 }
 
 /// The IDs of all services of a stack.
 async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>, Error> {
     let views = services(connection, stack, vec![]).await?;
-    let ids: Vec<String> = views.into_iter().filter_map(|view| Some(view.service?.id)).collect();
+    let ids: Vec<String> = views.iter().map(|view| view.service.id.to_string()).collect();
     if ids.is_empty() {
         Err(Error::Failed(format!("nothing found in stack: {stack}")))
     } else {

@@ -96,7 +96,7 @@ impl Host {
         self.node.as_deref()
     }
 
-    /// The flag that selects it, with its value.
+    /// The flag that selects this host, with its value.
     pub(crate) fn flag(&self) -> (&'static str, &str) {
         match &self.transport {
             Transport::Socket(host) if host == HOST_DEFAULT => ("--context", context::DEFAULT),
@@ -105,7 +105,7 @@ impl Host {
         }
     }
 
-    /// Whether its certificate only permits reading.
+    /// Whether the certificate of the context only permits reading.
     pub(crate) fn is_reader(&self) -> Result<bool, Error> {
         let Transport::Context(document) = &self.transport else {
             return Ok(false);
@@ -141,7 +141,7 @@ impl Host {
         let Some(node) = &self.node else {
             return Ok(connection);
         };
-        Box::pin(connection.check_reaches_nodes()).await?;
+        connection.check_reaches_nodes().await?;
         Ok(connection.on_node(node))
     }
 }
@@ -295,8 +295,7 @@ impl Connection {
 
     /// Client for image builds on a node; `None` for the one that receives the requests.
     pub(crate) fn builds(&self, node: Option<&str>) -> Result<BuildsClient, Error> {
-        let target =
-            node.map(|node| Target::new(proto::NODE_KEY, node)).unwrap_or(Ok(Target(None)))?;
+        let target = node.map_or(Ok(Target(None)), |node| Target::new(proto::NODE_KEY, node))?;
         let client = BuildsClient::new(self.channel_to(target));
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
@@ -425,8 +424,7 @@ where
 
 /// Connects to the socket of the daemon on this machine.
 pub(crate) async fn open_socket(path: &Path) -> Result<UnixStream, Error> {
-    let connected = UnixStream::connect(path).await;
-    connected.map_err(|error| explain(path, &error))
+    UnixStream::connect(path).await.map_err(|error| explain(path, &error))
 }
 
 fn explain(path: &Path, error: &std::io::Error) -> Error {

@@ -14,8 +14,9 @@ use crate::output::natural;
 
 /// Maximum number of nodes that are queried at the same time.
 const AT_ONCE_MAX: usize = 32;
-/// Time limit for each node of a list, and the same if it must add up the sizes of files.
+/// Time limit for each node of a list.
 const RESPONSE_MAX: Duration = Duration::from_secs(10);
+/// Time limit for each node that must add up the sizes of files.
 const SIZES_MAX: Duration = Duration::from_secs(120);
 
 /// The flag of commands that manage one node.
@@ -63,8 +64,8 @@ impl NodesFlags {
             let rows = Box::pin(read(&connection)).await?;
             return print(&columns, rows);
         }
-        Box::pin(connection.check_reaches_nodes()).await?;
-        let nodes = Box::pin(nodes(&connection)).await?;
+        connection.check_reaches_nodes().await?;
+        let nodes = nodes(&connection).await?;
         let limit = if with_sizes { SIZES_MAX } else { RESPONSE_MAX };
         let results = nodes.iter().map(async |node| {
             let connection = connection.on_node(node.id.as_str());
@@ -94,16 +95,13 @@ async fn within(
 
 /// All nodes of the swarm.
 pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let control = connection.control();
-    let list = control.list_nodes(ListNodesRequest::default()).await?;
-    let views = list.nodes.into_iter();
-    let nodes = views.filter_map(|view| view.node).map(Node::try_from);
-    Ok(nodes.collect::<Result<Vec<_>, _>>()?)
+    let list = connection.control().list_nodes(ListNodesRequest::default()).await?;
+    Ok(list.into_views()?.into_iter().map(|view| view.node).collect())
 }
 
 /// The rows of all nodes in the order of their hostnames, and an error for each missing node.
 fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Vec<Error>) {
-    results.sort_by(|a, b| natural::order(&a.0, &b.0));
+    results.sort_by(|(a, _), (b, _)| natural::order(a, b));
     let mut rows = vec![];
     let mut errors = vec![];
     for (hostname, result) in results {

@@ -23,9 +23,8 @@ pub(crate) struct PlanFlags {
 }
 
 impl PlanFlags {
-    pub(crate) fn print(&self, plan: Option<proto::control::ChangePlan>) -> Result<(), Error> {
-        let plan = ChangePlan::try_from(plan.unwrap_or_default())?;
-        print(&plan, self.format.as_ref())
+    pub(crate) fn print(&self, plan: &ChangePlan) -> Result<(), Error> {
+        print(plan, self.format.as_ref())
     }
 }
 

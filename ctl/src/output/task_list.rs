@@ -11,7 +11,7 @@ use types::network::PublishedPort;
 use types::node::{NodeState, NodeStatus};
 use types::service::labels::UPDATE_STEPS;
 use types::trial::Side;
-use types::{Node, NodeId, Service, ServiceId, Task, Timestamp, filter};
+use types::{NodeId, Service, ServiceId, Task, Timestamp, filter};
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -62,20 +62,11 @@ impl TaskListOptions {
             filters: checked(&self.list.filters, filter::TASK)?,
         };
         let control = connection.control();
-        let tasks = control
-            .list_tasks(request)
-            .await?
-            .tasks
-            .into_iter()
-            .map(Task::try_from)
-            .collect::<Result<Vec<_>, _>>()?;
-        let list = control.list_nodes(ListNodesRequest::default()).await?.nodes;
+        let tasks = control.list_tasks(request).await?.into_tasks()?;
         let mut nodes = Nodes::default();
-        for view in list {
-            if let Some(node) = view.node {
-                let node = Node::try_from(node)?;
-                nodes.0.insert(node.id, (node.hostname(), node.status));
-            }
+        for view in control.list_nodes(ListNodesRequest::default()).await?.into_views()? {
+            let node = view.node;
+            nodes.0.insert(node.id, (node.hostname(), node.status));
         }
         let trials = trials(connection).await?;
         let rows = self.rows(tasks, &nodes, &trials, Timestamp::now());
@@ -88,7 +79,7 @@ impl TaskListOptions {
             tasks.into_iter().map(|task| (task.name(), task)).collect();
         tasks.sort_by(|(name_a, a), (name_b, b)| {
             natural::order(name_a, name_b)
-                // After a rollback, it can be older than the tasks that have failed.
+                // After a rollback, the task that should run can be older than the failed tasks.
                 .then(b.is_runnable().cmp(&a.is_runnable()))
                 .then(b.meta.created_at.cmp(&a.meta.created_at))
                 .then(b.meta.version.cmp(&a.meta.version))
@@ -162,15 +153,11 @@ type Trials = BTreeMap<ServiceId, Service>;
 async fn trials(connection: &Connection) -> Result<Trials, Error> {
     let filters = vec![Filter { key: "label".to_owned(), value: UPDATE_STEPS.to_owned() }];
     let list = connection.control().list_services(ListServicesRequest { filters }).await?;
-    let services = list
-        .services
-        .into_iter()
-        .filter_map(|view| view.service)
-        .filter(|service| service.trial.is_some())
-        .map(Service::try_from);
+    let services = list.into_views()?.into_iter().map(|view| view.service);
     Ok(services
-        .map(|result| result.map(|service| (service.id, service)))
-        .collect::<Result<_, _>>()?)
+        .filter(|service| service.trial.is_some())
+        .map(|service| (service.id, service))
+        .collect())
 }
 
 /// A remark with the side of an active task in a trial, and the share of that side.

@@ -9,13 +9,12 @@ use compose::{Container, ContainerFile};
 use types::container_spec::{Mount, MountKind};
 
 use crate::error::Error;
+use crate::home;
 
 /// The directory for the files of a project. Containers need them when they start again.
 fn directory(project: &str) -> Result<PathBuf, Error> {
-    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
     let problem = || Error::Failed("cannot store secrets in ~/.swarm: HOME is not set".to_owned());
-    let home = PathBuf::from(home.ok_or_else(problem)?);
-    Ok(home.join(".swarm/compose").join(project))
+    Ok(home::swarm_dir().ok_or_else(problem)?.join("compose").join(project))
 }
 
 /// Writes the contents of a container, and mounts them.

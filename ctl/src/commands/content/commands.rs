@@ -5,20 +5,20 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use proto::control::{Filter as WireFilter, ServiceSelection};
-use types::secret::{Content, ContentId};
-use types::{Timestamp, filter};
+use types::secret::{Content, ContentId, ContentSpec};
+use types::{Service, Timestamp, filter};
 
 use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait};
 use crate::commands::service::WaitFlags;
 use crate::connection::connect::{Connection, Host};
-use crate::error::{Error, STALE_RETRIES_MAX};
+use crate::error::{Error, retry_if_stale};
 use crate::flags::filter::checked;
 use crate::flags::list::{ListFlags, help};
 use crate::flags::parse::key_value;
 use crate::output;
 use crate::output::format::Format;
 
-/// The ID of a secret or config, and the requests for them.
+/// The differences between secrets and configs. The types of their IDs implement it.
 pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
     /// The arguments of `create`.
     type Create: Args + Debug;
@@ -30,7 +30,16 @@ pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
     /// Name of an object in the examples.
     const EXAMPLE: &'static str;
 
-    async fn create(command: Self::Create, host: &Host) -> Result<(), Error>;
+    /// The spec and the data that the arguments of `create` describe. A secret with a driver has no
+    /// data.
+    fn describe(arguments: Self::Create) -> Result<(ContentSpec, Option<Vec<u8>>), Error>;
+
+    /// Returns the ID of the new object.
+    async fn create(
+        connection: &Connection,
+        spec: &ContentSpec,
+        data: Option<Vec<u8>>,
+    ) -> Result<String, Error>;
 
     async fn list(
         connection: &Connection,
@@ -45,7 +54,7 @@ pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
         changed: &Content<Self>,
         data: Option<Vec<u8>>,
         services: Option<ServiceSelection>,
-    ) -> Result<Vec<proto::objects::Service>, Error>;
+    ) -> Result<Vec<Service>, Error>;
 
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status>;
 }
@@ -96,7 +105,11 @@ pub(crate) enum Command<Id: ContentKind> {
 impl<Id: ContentKind> Command<Id> {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
-            Self::Create(command) => Id::create(command, host).await,
+            Self::Create(arguments) => {
+                let (spec, data) = Id::describe(arguments)?;
+                let id = Id::create(&host.connect().await?, &spec, data).await?;
+                Ok(output::line(id)?)
+            }
             Self::Inspect(command) => command.run::<Id>(host).await,
             Self::Ls(command) => command.run::<Id>(host).await,
             Self::Rm(command) => command.run::<Id>(host).await,
@@ -203,19 +216,13 @@ impl Update {
         if changes_services && !self.restart.confirm(&connection, id).await? {
             return Ok(());
         }
-        let mut tries = 0;
-        loop {
-            let mut found = Id::get(&connection, &self.key).await?;
-            change_labels(&mut found.spec.labels, &self.label_rm, &self.label_add)?;
-            let services = self.restart.selection();
-            match Id::update(&connection, &found, data.clone(), services).await {
-                Ok(services) => {
-                    output::line(&self.key)?;
-                    return wait(&connection, self.wait, services).await;
-                }
-                Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
-                Err(error) => return Err(error),
-            }
-        }
+        let services = retry_if_stale(async || {
+            let mut content = Id::get(&connection, &self.key).await?;
+            change_labels(&mut content.spec.labels, &self.label_rm, &self.label_add)?;
+            Id::update(&connection, &content, data.clone(), self.restart.selection()).await
+        })
+        .await?;
+        output::line(&self.key)?;
+        wait(&connection, self.wait, services).await
     }
 }

@@ -1,9 +1,9 @@
 //! `--secret` and `--config` of a service: short and long syntax as in Docker, and name lookup.
 
-use proto::control::{GetConfigRequest, GetSecretRequest};
-use types::ServiceSpec;
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
+use types::{ConfigId, SecretId, ServiceSpec};
 
+use super::commands::ContentKind as _;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::parse::csv;
@@ -29,7 +29,7 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
         });
     }
     let mut source = None;
-    let mut found = file(String::new());
+    let mut file_target = file(String::new());
     let mut env = None;
     let mut file_key = None;
     for field in &fields {
@@ -39,11 +39,11 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
         let key = key.trim().to_ascii_lowercase();
         match key.as_str() {
             "source" | "src" => source = Some(value.to_owned()),
-            "target" => value.clone_into(&mut found.name),
-            "uid" => value.clone_into(&mut found.uid),
-            "gid" => value.clone_into(&mut found.gid),
+            "target" => value.clone_into(&mut file_target.name),
+            "uid" => value.clone_into(&mut file_target.uid),
+            "gid" => value.clone_into(&mut file_target.gid),
             "mode" => {
-                found.mode = u32::from_str_radix(value, 8)
+                file_target.mode = u32::from_str_radix(value, 8)
                     .map_err(|_| format!("mode {value:?} is not an octal file mode"))?;
             }
             "env" => env = Some(value.to_owned()),
@@ -65,10 +65,10 @@ pub(crate) fn reference(text: &str) -> Result<Reference, String> {
             return Err(format!("{key} cannot be used with env: it applies only to files"));
         }
         (None, _) => {
-            if found.name.is_empty() {
-                found.name.clone_from(&source);
+            if file_target.name.is_empty() {
+                file_target.name.clone_from(&source);
             }
-            ReferenceTarget::File(found)
+            ReferenceTarget::File(file_target)
         }
     };
     Ok(Reference { source, target })
@@ -94,12 +94,9 @@ impl Changes {
         secrets: &[Reference],
         configs: &[Reference],
     ) -> Result<Self, Error> {
-        let control = connection.control();
         let mut changes = Self::default();
         for Reference { source, target } in secrets {
-            let key = source.clone();
-            let found = control.get_secret(GetSecretRequest { key }).await?;
-            let secret = types::Secret::try_from(found.secret.unwrap_or_default())?;
+            let secret = SecretId::get(connection, source).await?;
             changes.add_secrets.push(SecretReference {
                 secret_id: secret.id,
                 secret_name: secret.spec.name,
@@ -108,9 +105,7 @@ impl Changes {
             });
         }
         for Reference { source, target } in configs {
-            let key = source.clone();
-            let found = control.get_config(GetConfigRequest { key }).await?;
-            let config = types::Config::try_from(found.config.unwrap_or_default())?;
+            let config = ConfigId::get(connection, source).await?;
             changes.add_configs.push(ConfigReference {
                 config_id: config.id,
                 config_name: config.spec.name,

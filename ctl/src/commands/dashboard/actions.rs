@@ -2,9 +2,7 @@
 
 use dashboard::{Action, Verb};
 use proto::control::promote_request::Of;
-use proto::control::{
-    CreateConfigRequest, CreateSecretRequest, PromoteRequest, RollbackStackRequest, RunJobRequest,
-};
+use proto::control::{PromoteRequest, RollbackStackRequest, RunJobRequest};
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::node::Availability;
 use types::secret::ContentSpec;
@@ -15,24 +13,26 @@ use crate::commands::content::commands::ContentKind;
 use crate::commands::registry::ImageFlags;
 use crate::commands::service::scale::set_replicas;
 use crate::commands::service::update_spec::{self, SpecUpdate};
-use crate::commands::{content, node, secret};
+use crate::commands::{content, node};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
 pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
-    let control = connection.control();
     let name = &action.name;
-    let plan = match action.verb {
+    match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
             let update = spec_update(action, &change);
-            Box::pin(update_spec::plan(connection, name, &update, ImageFlags::default())).await?
+            Box::pin(update_spec::plan(connection, name, &update, ImageFlags::default())).await
         }
-        Verb::RollBackStack => control.rollback_stack(stack_rollback(action, true)).await?.plan,
+        Verb::RollBackStack => {
+            let request = RollbackStackRequest { dry_run: true, ..stack_rollback(action) };
+            Ok(connection.control().rollback_stack(request).await?.into_plan()?)
+        }
         Verb::Drain | Verb::Activate => {
-            node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await?
+            node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await
         }
-        Verb::Promote => return promotion(&update_spec::read(connection, name).await?),
+        Verb::Promote => promotion(&update_spec::read(connection, name).await?),
         Verb::RunJob => {
             let spec = update_spec::read(connection, name).await?.spec;
             let tasks = match spec.mode {
@@ -41,14 +41,13 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
                 }
                 _ => "one on each suitable node".to_owned(),
             };
-            return Ok(described("run of job", name, "Tasks", None, tasks));
+            Ok(described("run of job", name, "Tasks", None, tasks))
         }
-        Verb::CreateSecret => return first_version::<SecretId>(connection, name).await,
-        Verb::CreateConfig => return first_version::<ConfigId>(connection, name).await,
-        Verb::UpdateSecret => return next_version::<SecretId>(connection, name).await,
-        Verb::UpdateConfig => return next_version::<ConfigId>(connection, name).await,
-    };
-    Ok(plan.unwrap_or_default().try_into()?)
+        Verb::CreateSecret => first_version::<SecretId>(connection, name).await,
+        Verb::CreateConfig => first_version::<ConfigId>(connection, name).await,
+        Verb::UpdateSecret => next_version::<SecretId>(connection, name).await,
+        Verb::UpdateConfig => next_version::<ConfigId>(connection, name).await,
+    }
 }
 
 pub(super) async fn apply(
@@ -62,16 +61,11 @@ pub(super) async fn apply(
     match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
-            Box::pin(update_spec::write(
-                connection,
-                name,
-                &spec_update(action, &change),
-                ImageFlags::default(),
-            ))
-            .await?;
+            let update = spec_update(action, &change);
+            Box::pin(update_spec::write(connection, name, &update, ImageFlags::default())).await?;
         }
         Verb::RollBackStack => {
-            control.rollback_stack(stack_rollback(action, false)).await?;
+            control.rollback_stack(stack_rollback(action)).await?;
         }
         Verb::Drain | Verb::Activate => {
             node::update_spec::change(connection, name, |spec| change_node(action, spec)).await?;
@@ -85,13 +79,10 @@ pub(super) async fn apply(
             control.run_job(RunJobRequest { key: name.clone() }).await?;
         }
         Verb::CreateSecret => {
-            let sealed = secret::seal(connection, name, Some(data)).await?;
-            control
-                .create_secret(CreateSecretRequest { spec: Some((&spec).into()), sealed })
-                .await?;
+            SecretId::create(connection, &spec, Some(data)).await?;
         }
         Verb::CreateConfig => {
-            control.create_config(CreateConfigRequest { spec: Some((&spec).into()), data }).await?;
+            ConfigId::create(connection, &spec, Some(data)).await?;
         }
         Verb::UpdateSecret => add_version::<SecretId>(connection, name, data).await?,
         Verb::UpdateConfig => add_version::<ConfigId>(connection, name, data).await?,
@@ -123,11 +114,11 @@ fn change_node(action: &Action, spec: &mut NodeSpec) -> Result<(), Error> {
     Ok(())
 }
 
-fn stack_rollback(action: &Action, dry_run: bool) -> RollbackStackRequest {
-    RollbackStackRequest { name: action.name.clone(), dry_run, to: action.number }
+fn stack_rollback(action: &Action) -> RollbackStackRequest {
+    RollbackStackRequest { name: action.name.clone(), dry_run: false, to: action.number }
 }
 
-/// The plan of a request for which managers have none.
+/// A plan with one changed field, for the requests that managers cannot plan.
 fn described(kind: &str, name: &str, field: &str, old: Option<String>, new: String) -> ChangePlan {
     let object = ObjectPlan {
         kind: kind.to_owned(),
@@ -172,15 +163,15 @@ async fn next_version<Id: ContentKind>(
     connection: &Connection,
     name: &str,
 ) -> Result<ChangePlan, Error> {
-    let found = Id::get(connection, name).await?;
+    let current = Id::get(connection, name).await?;
     let mut plan = described(
         Id::COMMAND,
-        &found.spec.name,
+        &current.spec.name,
         "Version",
-        Some(found.newest().to_string()),
-        (found.newest() + 1).to_string(),
+        Some(current.newest().to_string()),
+        (current.newest() + 1).to_string(),
     );
-    plan.warnings.push(match &content::users(connection, found.id.into()).await?[..] {
+    plan.warnings.push(match &content::users(connection, current.id.into()).await?[..] {
         [] => "No task restarts.".to_owned(),
         names => format!("This will restart the tasks of: {}.", names.join(", ")),
     });
@@ -192,6 +183,6 @@ async fn add_version<Id: ContentKind>(
     name: &str,
     data: Vec<u8>,
 ) -> Result<(), Error> {
-    let found = Id::get(connection, name).await?;
-    Id::update(connection, &found, Some(data), None).await.map(drop)
+    let current = Id::get(connection, name).await?;
+    Id::update(connection, &current, Some(data), None).await.map(drop)
 }

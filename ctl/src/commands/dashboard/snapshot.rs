@@ -3,12 +3,13 @@
 use dashboard::{Job, NodeView, RouteView, ServiceView, Snapshot, quote};
 use futures::TryFutureExt as _;
 use proto::control::{
-    self as wire, ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
+    ListNetworksRequest, ListNodesRequest, ListServicesRequest, ListTasksRequest,
     WatchServiceRequest,
 };
+use proto::convert;
 use proto::daemon::GetStatusRequest;
 use types::update::UpdateState;
-use types::{ConfigId, Node, SecretId, Service, Task, TaskState, Timestamp};
+use types::{ConfigId, SecretId, TaskState, Timestamp};
 
 use crate::commands::content::commands::ContentKind as _;
 use crate::commands::{doctor, job, route};
@@ -31,9 +32,8 @@ pub(super) async fn read(
         let status = daemon.get_status(GetStatusRequest {}).await?;
         swarm.own_node = status.node_id.parse().ok();
         let mut findings = doctor::node::check(&status);
-        // A manager gets them with the check of all machines.
         if !is_manager {
-            findings.extend(status.ignored_settings.into_iter().map(Into::into));
+            findings.extend(doctor::node::ignored_settings(&status));
         }
         let findings = findings.into_iter().map(|finding| ("swarmd".to_owned(), finding));
         swarm.findings.extend(findings);
@@ -45,38 +45,38 @@ pub(super) async fn read(
 }
 
 async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<(), Error> {
-    let [a, b, c, d] = [(); 4].map(|()| connection.control());
+    let control = connection.control();
     let (nodes, services, tasks, networks, routes, secrets, configs) = tokio::try_join!(
-        a.list_nodes(ListNodesRequest::default()).err_into(),
-        b.list_services(ListServicesRequest::default()).err_into(),
-        c.list_tasks(ListTasksRequest::default()).err_into(),
-        d.list_networks(ListNetworksRequest::default()).err_into(),
-        route::list(connection, false),
+        control.list_nodes(ListNodesRequest::default()).err_into(),
+        control.list_services(ListServicesRequest::default()).err_into(),
+        control.list_tasks(ListTasksRequest::default()).err_into(),
+        control.list_networks(ListNetworksRequest::default()).err_into(),
+        route::list(connection),
         SecretId::list(connection, vec![]),
         ConfigId::list(connection, vec![]),
     )?;
     swarm.secrets = secrets;
     swarm.configs = configs;
     swarm.proxies = route::addresses(&routes);
-    swarm.tasks = tasks.tasks.into_iter().map(Task::try_from).collect::<Result<_, _>>()?;
-    for view in networks.networks.into_iter().filter(|network| !network.predefined) {
-        swarm.networks.push(view.network.unwrap_or_default().try_into()?);
+    swarm.tasks = tasks.into_tasks()?;
+    for view in networks.networks.iter().filter(|view| !view.predefined) {
+        swarm.networks.push(view.to_network()?);
     }
-    for view in services.services {
+    for view in services.into_views()? {
         swarm.services.push(Box::pin(service(connection, view)).await?);
     }
     let mut reached = vec![];
-    for view in nodes.nodes {
-        let node = Node::try_from(view.node.unwrap_or_default())?;
-        reached.push((node.clone(), view.leader || view.reachable));
+    for convert::NodeView { node, is_leader, is_reachable } in nodes.into_views()? {
+        reached.push((node.clone(), is_leader || is_reachable));
         let has_proxy = routes.proxies.iter().any(|proxy| proxy.addr == node.status.addr);
-        swarm.nodes.insert(node.id, NodeView { node, is_leader: view.leader, has_proxy });
+        swarm.nodes.insert(node.id, NodeView { node, is_leader, has_proxy });
     }
     swarm
         .findings
         .extend(doctor::cluster::of_store(connection, &reached, &swarm.tasks, &routes).await?);
-    let routes = routes.routes.into_iter();
     swarm.routes = routes
+        .routes
+        .into_iter()
         .map(|status| RouteView {
             certificate: route::certificate(&status, Timestamp::now()),
             status,
@@ -85,16 +85,19 @@ async fn add_objects(connection: &Connection, swarm: &mut Snapshot) -> Result<()
     Ok(())
 }
 
-async fn service(connection: &Connection, view: wire::ServiceView) -> Result<ServiceView, Error> {
-    let service = Service::try_from(view.service.unwrap_or_default())?;
-    let mut updated = 0;
-    // It may just have been removed.
-    if service.update_status.as_ref().is_some_and(|status| {
+async fn service(
+    connection: &Connection,
+    view: convert::ServiceView,
+) -> Result<ServiceView, Error> {
+    let service = view.service;
+    let is_updating = service.update_status.as_ref().is_some_and(|status| {
         !matches!(status.state, UpdateState::Completed | UpdateState::RollbackCompleted)
-    }) && let Ok(mut watch) = connection
-        .control()
-        .watch_service(WatchServiceRequest { key: service.id.to_string() })
-        .await
+    });
+    let request = WatchServiceRequest { key: service.id.to_string() };
+    let mut updated = 0;
+    // The watch fails if the service has been removed since the list was read.
+    if is_updating
+        && let Ok(mut watch) = connection.control().watch_service(request).await
         && let Some(progress) = watch.message().await?
     {
         updated = progress

@@ -10,10 +10,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use proto::control::{ListNodesRequest, ListServicesRequest, ListTasksRequest};
+use proto::convert::{NodeView, ServiceView};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
 use serde_json::{Value, json};
-use types::{Node, Service, Task, Timestamp};
+use types::{Task, Timestamp};
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -79,23 +80,15 @@ async fn cluster(connection: &Connection) -> Result<Value, Error> {
     let nodes = control.list_nodes(ListNodesRequest::default()).await?;
     let services = control.list_services(ListServicesRequest::default()).await?;
     let tasks = control.list_tasks(ListTasksRequest::default()).await?;
-    let nodes = nodes.nodes.into_iter().map(|view| {
-        let reachable = view.leader || view.reachable;
-        Ok(node(&view.node.unwrap_or_default().try_into()?, reachable))
-    });
-    let services = services.services.into_iter().map(|view| {
-        let counts = (view.running_tasks, view.desired_tasks);
-        Ok(service(&view.service.unwrap_or_default().try_into()?, counts))
-    });
-    let tasks = tasks.tasks.into_iter().map(|listed| Ok(task(&listed.try_into()?)));
     Ok(json!({
-        "Nodes": nodes.collect::<Result<Vec<_>, Error>>()?,
-        "Services": services.collect::<Result<Vec<_>, Error>>()?,
-        "Tasks": tasks.collect::<Result<Vec<_>, Error>>()?,
+        "Nodes": nodes.into_views()?.iter().map(node).collect::<Vec<_>>(),
+        "Services": services.into_views()?.iter().map(service).collect::<Vec<_>>(),
+        "Tasks": tasks.into_tasks()?.iter().map(task).collect::<Vec<_>>(),
     }))
 }
 
-fn node(node: &Node, is_reachable: bool) -> Value {
+fn node(view: &NodeView) -> Value {
+    let node = &view.node;
     let description = node.description.as_ref();
     json!({
         "ID": node.id.to_string(),
@@ -105,14 +98,15 @@ fn node(node: &Node, is_reachable: bool) -> Value {
         "State": node.status.state.to_string(),
         "Message": node.status.message,
         "Address": node.status.addr,
-        "IsReachableManager": is_reachable,
+        "IsReachableManager": view.is_leader || view.is_reachable,
         "Version": description.map(|description| &description.engine_version),
         "MemoryBytes": description.map(|description| description.resources.memory_bytes),
         "NanoCPUs": description.map(|description| description.resources.nano_cpus),
     })
 }
 
-fn service(service: &Service, (running, desired): (u64, u64)) -> Value {
+fn service(view: &ServiceView) -> Value {
+    let service = &view.service;
     let spec = &service.spec;
     let update = service.update_status.as_ref();
     json!({
@@ -120,8 +114,8 @@ fn service(service: &Service, (running, desired): (u64, u64)) -> Value {
         "Name": spec.name,
         "Image": spec.task.container.image,
         "Mode": spec.mode,
-        "RunningTasks": running,
-        "DesiredTasks": desired,
+        "RunningTasks": view.running_tasks,
+        "DesiredTasks": view.desired_tasks,
         "Resources": spec.task.resources,
         "RestartPolicy": spec.task.restart_policy,
         "Constraints": spec.task.placement.constraints,

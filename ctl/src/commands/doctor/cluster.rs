@@ -22,11 +22,12 @@ const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
     let (checks, nodes) = verify(connection).await?;
     let mut found = findings(&checks, &nodes);
-    found.extend(of_work(connection, &nodes, None, &route::list(connection, true).await?).await?);
+    found
+        .extend(of_work(connection, &nodes, None, &route::list_with_dns(connection).await?).await?);
     Ok((nodes.len(), found))
 }
 
-/// The problems that the store shows, which is cheap, and open to readers.
+/// The problems that the stored objects show. This check is cheap, and readers may run it.
 pub(crate) async fn of_store(
     connection: &Connection,
     nodes: &[(Node, bool)],
@@ -61,11 +62,12 @@ pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<OfNode>, 
     let stored = findings(&[], &nodes);
     found.retain(|finding| !stored.contains(finding));
     let of_routes =
-        super::routes::findings(&route::list(connection, true).await?, Timestamp::now());
+        super::routes::findings(&route::list_with_dns(connection).await?, Timestamp::now());
     found.extend(of_routes.into_iter().filter(|(_, finding)| finding.check == "dns"));
     Ok(found)
 }
 
+/// The problems of services, volumes and routes.
 async fn of_work(
     connection: &Connection,
     nodes: &[(Node, bool)],
@@ -89,11 +91,9 @@ async fn verify(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, b
         .into_iter()
         .map(NodeCheck::try_from)
         .collect::<Result<_, _>>()?;
-    let mut nodes = vec![];
-    for view in control.list_nodes(ListNodesRequest::default()).await?.nodes {
-        nodes.push((Node::try_from(view.node.unwrap_or_default())?, view.leader || view.reachable));
-    }
-    Ok((checks, nodes))
+    let views = control.list_nodes(ListNodesRequest::default()).await?.into_views()?;
+    let nodes = views.into_iter().map(|view| (view.node, view.is_leader || view.is_reachable));
+    Ok((checks, nodes.collect()))
 }
 
 fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {

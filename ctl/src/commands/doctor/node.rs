@@ -26,6 +26,12 @@ pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     findings
 }
 
+/// The settings that the daemon ignores. The check of all machines includes them, so callers only
+/// add them where that check does not run.
+pub(crate) fn ignored_settings(status: &GetStatusResponse) -> Vec<Finding> {
+    status.ignored_settings.iter().cloned().map(Finding::from).collect()
+}
+
 /// Managers to which this machine cannot connect.
 pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Finding> {
     let mut findings = vec![];

@@ -22,18 +22,18 @@ pub(super) async fn check(
     nodes: &[Node],
     known: Option<&[Task]>,
 ) -> Result<Vec<OfNode>, Error> {
-    let mut control = connection.control();
+    let control = connection.control();
     let list = control.list_services(ListServicesRequest::default()).await?;
     let mut findings = vec![];
     let mut services = vec![];
     let mut users = vec![];
-    for view in list.services {
-        let service = Service::try_from(view.service.unwrap_or_default())?;
+    for view in list.into_views()? {
+        let service = view.service;
         let counts = [view.running_tasks, view.desired_tasks];
         let of_tasks = match &view.job {
             Some(job) => failed_job(&service, job),
             None if view.running_tasks < view.desired_tasks => {
-                let tasks = tasks(&mut control, &service, known).await?;
+                let tasks = tasks(&control, &service, known).await?;
                 tasks.map(|tasks| missing_tasks(&service, counts, &tasks))
             }
             None => None,
@@ -45,7 +45,7 @@ pub(super) async fn check(
             .chain(ignored_share(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
-            && let Some(tasks) = tasks(&mut control, &service, known).await?
+            && let Some(tasks) = tasks(&control, &service, known).await?
         {
             let service = service.clone();
             users.push(volumes::User { service, tasks });
@@ -53,7 +53,7 @@ pub(super) async fn check(
         services.push(service);
     }
     findings.extend(images::check(&services, nodes));
-    findings.sort_by(|a, b| natural::order(&a.0, &b.0));
+    findings.sort_by(|(a, _), (b, _)| natural::order(a, b));
     for node in nodes {
         let found = volumes::check(node, nodes, &users).into_iter();
         findings.extend(found.map(|finding| (node.hostname(), finding)));
@@ -74,12 +74,11 @@ async fn tasks(
     }
     let request =
         ListTasksRequest { services: vec![service.id.to_string()], ..ListTasksRequest::default() };
-    let tasks = match control.list_tasks(request).await {
-        Ok(list) => list.tasks.into_iter().map(Task::try_from),
-        Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
-        Err(status) => return Err(status.into()),
-    };
-    Ok(Some(tasks.collect::<Result<Vec<_>, _>>()?))
+    match control.list_tasks(request).await {
+        Ok(list) => Ok(Some(list.into_tasks()?)),
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+        Err(status) => Err(status.into()),
+    }
 }
 
 /// Tasks that start without an error are only a warning, because every deployment has them.
@@ -165,7 +164,7 @@ fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
     Some(Finding::error("update", problem, remedy))
 }
 
-/// The user who starts a job without a schedule sees its result.
+/// Only reports jobs with a schedule. The user who starts another job sees its result.
 fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
     let name = &service.spec.name;
     (job.has_failed && service.spec.schedule.is_some()).then(|| {

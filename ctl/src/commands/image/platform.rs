@@ -4,7 +4,6 @@
 use clap::Args;
 use proto::control::GetNodeRequest;
 use proto::daemon::GetStatusRequest;
-use types::Node;
 use types::platform::same_architecture;
 
 use super::inspect;
@@ -71,8 +70,7 @@ async fn platform_of(connection: &Connection) -> Result<String, Error> {
         return Ok(status.platform);
     };
     let request = GetNodeRequest { key: key.to_owned() };
-    let view = connection.control().get_node(request).await?.node;
-    let node = Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?;
+    let node = connection.control().get_node(request).await?.into_view()?.node;
     let platform = node.description.map(|description| description.platform.to_string());
     Ok(platform.unwrap_or_default())
 }

@@ -1,7 +1,8 @@
 //! `swarmctl job ls`
 
 use clap::Args;
-use proto::control::{JobView, ListServicesRequest, ServiceView};
+use proto::control::{JobView, ListServicesRequest};
+use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::{Service, Timestamp, filter};
 
@@ -39,21 +40,17 @@ impl Ls {
         let filters = checked(&self.list.filters, filter::SERVICE)?;
         let control = host.connect().await?.control();
         let request = ListServicesRequest { filters };
-        let views = control.list_services(request).await?.services;
-        let rows = rows(views, Timestamp::now())?;
+        let views = control.list_services(request).await?.into_views()?;
+        let rows = rows(views, Timestamp::now());
         self.list.print(&COLUMNS, rows)
     }
 }
 
-fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
-    let mut jobs = vec![];
-    for view in views {
-        if let (Some(service), Some(job)) = (view.service, view.job) {
-            jobs.push((Service::try_from(service)?, job, view.completed_tasks));
-        }
-    }
-    jobs.sort_by(|a, b| natural::order(&a.0.spec.name, &b.0.spec.name));
-    let rows = jobs.iter().map(|(service, job, completed)| {
+fn rows(mut views: Vec<ServiceView>, now: Timestamp) -> Vec<Row> {
+    views.sort_by(|a, b| natural::order(&a.service.spec.name, &b.service.spec.name));
+    let jobs = views.iter().filter_map(|view| Some((view, view.job.as_ref()?)));
+    let rows = jobs.map(|(view, job)| {
+        let service = &view.service;
         let last = service
             .job_status
             .map(|status| status.last_execution)
@@ -70,11 +67,11 @@ fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
                     format!("in {}", human::duration(time).to_lowercase())
                 })
                 .into(),
-                status(service, job, *completed).into(),
+                status(service, job, view.completed_tasks).into(),
             ],
         )
     });
-    Ok(rows.collect())
+    rows.collect()
 }
 
 pub(crate) fn schedule(service: &Service) -> String {
@@ -98,8 +95,8 @@ pub(crate) fn status(service: &Service, job: &JobView, completed: u64) -> String
         1 => format!("running ({completed})"),
         runs => format!("{runs} runs ({completed})"),
     };
-    // The last time of the schedule came after the start of the last run. A change of the schedule sets this
-    // time too, but not to a full minute.
+    // A scheduled time after the start of the last run means that a run was skipped. A change of
+    // the schedule also sets this time, but not to a full minute.
     let status = service.job_status.unwrap_or_default();
     let is_skipped = !service.awaits_first_run()
         && status.scheduled_at > status.last_execution
@@ -133,10 +130,11 @@ mod tests {
             ..JobStatus::default()
         });
         ServiceView {
-            service: Some((&service).into()),
+            service,
+            running_tasks: 0,
+            desired_tasks: 0,
             completed_tasks: 2,
             job: Some(job),
-            ..ServiceView::default()
         }
     }
 
@@ -149,9 +147,9 @@ mod tests {
             view(2, "new", 0, job(0, false, next_run)),
             view(3, "report", 1000, job(1, false, next_run)),
             view(4, "import", 3000, job(0, true, None)),
-            ServiceView::default(),
+            ServiceView { job: None, ..view(5, "web", 0, JobView::default()) },
         ];
-        let rows = rows(views, Timestamp::from_secs(3600)).unwrap();
+        let rows = rows(views, Timestamp::from_secs(3600));
         let columns = |row: &Row| {
             let names = ["Name", "Schedule", "NextRun", "Status"];
             names.map(|name| row[name].as_str().unwrap().to_owned()).join("|")

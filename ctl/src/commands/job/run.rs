@@ -2,7 +2,6 @@
 
 use clap::Args;
 use proto::control::RunJobRequest;
-use types::Service;
 
 use crate::commands::service::{Operation, WaitFlags};
 use crate::connection::connect::Host;
@@ -28,10 +27,8 @@ impl Run {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let request = RunJobRequest { key: self.job.clone() };
-        let response = connection.control().run_job(request).await?;
-        let service = Service::try_from(response.service.unwrap_or_default())?;
+        let service = connection.control().run_job(request).await?.into_service()?;
         output::line(&self.job)?;
-        let wait = self.wait.wait(&connection, &service, Operation::JobRun);
-        wait.await
+        self.wait.wait(&connection, &service, Operation::JobRun).await
     }
 }

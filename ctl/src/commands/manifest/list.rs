@@ -11,6 +11,7 @@ use types::FormatVersion;
 use types::image::Reference;
 
 use crate::error::Error;
+use crate::home;
 
 /// Images for several platforms that get one name.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -122,8 +123,7 @@ impl Entry {
 }
 
 fn dir() -> Option<PathBuf> {
-    let home = std::env::var_os("HOME").filter(|home| !home.is_empty())?;
-    Some(PathBuf::from(home).join(".swarm/manifests"))
+    Some(home::swarm_dir()?.join("manifests"))
 }
 
 /// Names of images have slashes, and can be longer than those of files.

@@ -56,7 +56,7 @@ pub(crate) async fn find(
 
 /// A network of the local node.
 fn local_object(local: LocalNetwork) -> Result<Value, Error> {
-    let mut stored = types::Network::try_from(local.network.unwrap_or_default())?;
+    let mut stored = local.to_network()?;
     stored.id = selection::network::id(&stored, local.predefined);
     let mut network = described(&stored, true);
     for endpoint in local.endpoints {
@@ -80,7 +80,7 @@ fn local_object(local: LocalNetwork) -> Result<Value, Error> {
 /// A network of the cluster.
 fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     let view = response.network.unwrap_or_default();
-    let mut stored = types::Network::try_from(view.network.unwrap_or_default())?;
+    let mut stored = view.to_network()?;
     stored.id = selection::network::id(&stored, view.predefined);
     let mut network = described(&stored, view.predefined);
     let pools = network.ipam.config.iter_mut().flatten();
@@ -99,7 +99,7 @@ fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     let mut object = json(network);
     if verbose {
         let services =
-            response.services.into_iter().map(|found| Ok((found.name.clone(), service(found)?)));
+            response.services.into_iter().map(|user| Ok((user.name.clone(), service(user)?)));
         object["Services"] = Value::Object(services.collect::<Result<Map<_, _>, Error>>()?);
     }
     Ok(object)

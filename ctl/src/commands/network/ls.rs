@@ -9,14 +9,13 @@ use types::id::short_id;
 use types::{Network, filter};
 
 use super::scope;
-use super::scopes::{Scopes, network};
+use super::scopes::Scopes;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::{Filters, checked};
 use crate::flags::list::{ListFlags, help};
 use crate::output::format::{Column, Row, hidden, labels, row, shown};
 use crate::output::natural;
-use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 9] = [
     shown("ID", "NETWORK ID"),
@@ -57,7 +56,7 @@ impl Ls {
         let known = Filters::new(&self.list.filters, filter::NETWORK)?;
         for local in scopes.local_networks().await? {
             let listed = Listed {
-                network: network(&local)?,
+                network: local.to_network()?,
                 is_predefined: local.predefined,
                 is_local: true,
             };
@@ -109,7 +108,7 @@ impl TryFrom<NetworkView> for Listed {
 
     fn try_from(view: NetworkView) -> Result<Self, ConvertError> {
         Ok(Self {
-            network: view.network.unwrap_or_default().try_into()?,
+            network: view.to_network()?,
             is_predefined: view.predefined,
             is_local: view.predefined,
         })

@@ -11,7 +11,6 @@ use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::{self, NodeRole};
 use selection::network::Keys;
 use tonic::Code;
-use types::Network;
 use types::network::predefined::canonical_key;
 
 use crate::connection::connect::{Connection, Host};
@@ -45,7 +44,7 @@ impl Found {
         }
     }
 
-    /// Predefined networks of the node have none.
+    /// The ID. It is empty for the predefined networks of the node.
     fn id(&self) -> &str {
         let is_predefined = matches!(self, Self::Local(local) if local.predefined);
         let object = self.object().filter(|_| !is_predefined);
@@ -102,12 +101,12 @@ impl Scopes {
                     .to_owned(),
             )
         };
-        self.local.as_mut().ok_or_else(remote)
+        self.local.as_ref().ok_or_else(remote)
     }
 
     /// The networks of the local node, including the predefined ones.
-    pub(super) async fn local_networks(&mut self) -> Result<Vec<LocalNetwork>, Error> {
-        let Some(local) = &mut self.local else {
+    pub(super) async fn local_networks(&self) -> Result<Vec<LocalNetwork>, Error> {
+        let Some(local) = &self.local else {
             return Ok(vec![]);
         };
         match local.list(ListNetworksRequest {}).await {
@@ -121,7 +120,7 @@ impl Scopes {
     }
 
     /// Finds a network by its ID, name or unique ID prefix.
-    pub(super) async fn find(&mut self, key: &str) -> Result<Found, Error> {
+    pub(super) async fn find(&self, key: &str) -> Result<Found, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
         let swarm = if is_predefined(&local) { None } else { self.find_in_swarm(key).await? };
@@ -137,7 +136,7 @@ impl Scopes {
 
     /// The key with which a container of this node gets the network that the user means. The node itself
     /// prefers its own networks, because it does not know all of the swarm.
-    pub(crate) async fn key_for_container(&mut self, key: &str) -> Result<String, Error> {
+    pub(crate) async fn key_for_container(&self, key: &str) -> Result<String, Error> {
         let key = canonical_key(key);
         let local = self.find_local(key).await?;
         if local.is_empty() || is_predefined(&local) {
@@ -151,7 +150,7 @@ impl Scopes {
     }
 
     /// Rejects the name of a new network if the other scope has it, which checks only its own names.
-    pub(super) async fn check_name(&mut self, name: &str, is_local: bool) -> Result<(), Error> {
+    pub(super) async fn check_name(&self, name: &str, is_local: bool) -> Result<(), Error> {
         let (others, place) = if is_local {
             let found = self.find_in_swarm_if_available(name).await;
             (found.into_iter().collect(), "in the swarm")
@@ -169,13 +168,13 @@ impl Scopes {
         )))
     }
 
-    async fn find_local(&mut self, key: &str) -> Result<Vec<Found>, Error> {
+    async fn find_local(&self, key: &str) -> Result<Vec<Found>, Error> {
         let all =
             self.local_networks().await?.into_iter().map(|network| Found::Local(Box::new(network)));
         Ok(select(all, key))
     }
 
-    async fn find_in_swarm(&mut self, key: &str) -> Result<Option<Found>, Error> {
+    async fn find_in_swarm(&self, key: &str) -> Result<Option<Found>, Error> {
         if !self.has_manager {
             return Ok(None);
         }
@@ -188,7 +187,7 @@ impl Scopes {
     }
 
     /// Networks of this node must also work while its manager is locked or has no quorum.
-    async fn find_in_swarm_if_available(&mut self, key: &str) -> Option<Found> {
+    async fn find_in_swarm_if_available(&self, key: &str) -> Option<Found> {
         let found = tokio::time::timeout(SWARM_LOOKUP_MAX, self.find_in_swarm(key)).await;
         found.ok()?.ok()?
     }
@@ -221,11 +220,6 @@ fn choose(networks: impl IntoIterator<Item = Found>, key: &str) -> Result<Option
             several.len()
         ))),
     }
-}
-
-/// The network in a message, with `predefined` ones without an ID.
-pub(super) fn network(local: &LocalNetwork) -> Result<Network, Error> {
-    Ok(Network::try_from(local.network.clone().unwrap_or_default())?)
 }
 
 #[cfg(test)]

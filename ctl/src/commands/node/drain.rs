@@ -41,13 +41,7 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
         }
         let request =
             ListTasksRequest { nodes: vec![node.id.to_string()], ..ListTasksRequest::default() };
-        let tasks = control
-            .list_tasks(request)
-            .await?
-            .tasks
-            .into_iter()
-            .map(Task::try_from)
-            .collect::<Result<Vec<_>, _>>()?;
+        let tasks = control.list_tasks(request).await?.into_tasks()?;
         let active: Vec<_> = tasks.iter().filter(|task| task.holds_resources()).collect();
         let line = progress(key, &active);
         if line != shown {

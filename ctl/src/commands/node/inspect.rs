@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use clap::Args;
 use docker_wire::swarm::TlsInfo;
-use proto::control::{ClusterView, GetClusterRequest, GetNodeRequest, NodeView};
+use proto::control::{ClusterView, GetClusterRequest, GetNodeRequest};
+use proto::convert::NodeView;
 use serde_json::{Value, json};
-use types::Node;
 
 use super::ls::manager_status;
 use crate::connection::connect::{Connection, Host};
@@ -42,9 +42,9 @@ impl Inspect {
         let mut errors = vec![];
         for key in self.nodes {
             match get(&connection, key).await {
-                Ok((node, leader, reachable)) => {
-                    texts.push(pretty(&node, leader, reachable));
-                    objects.push(object(&node, leader, reachable, &cluster));
+                Ok(view) => {
+                    texts.push(pretty(&view));
+                    objects.push(object(&view, &cluster));
                 }
                 Err(error) => errors.push(error),
             }
@@ -58,17 +58,13 @@ impl Inspect {
     }
 }
 
-/// Returns a node, whether it is the leader, and whether it is reachable.
-async fn get(connection: &Connection, key: String) -> Result<(Node, bool, bool), Error> {
-    let control = connection.control();
-    let found = control.get_node(GetNodeRequest { key }).await?;
-    let NodeView { node, leader, reachable } = found.node.unwrap_or_default();
-    Ok((Node::try_from(node.unwrap_or_default())?, leader, reachable))
+async fn get(connection: &Connection, key: String) -> Result<NodeView, Error> {
+    Ok(connection.control().get_node(GetNodeRequest { key }).await?.into_view()?)
 }
 
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
-    let (node, leader, reachable) = get(connection, key).await?;
-    Ok(object(&node, leader, reachable, &cluster(connection).await))
+    let view = get(connection, key).await?;
+    Ok(object(&view, &cluster(connection).await))
 }
 
 /// The cluster, for its root CAs. If the caller may not read it, nodes only lack their `TrustRoot`.
@@ -78,7 +74,8 @@ async fn cluster(connection: &Connection) -> ClusterView {
 }
 
 /// The node in the format of Docker's API.
-fn object(node: &Node, leader: bool, reachable: bool, cluster: &ClusterView) -> Value {
+fn object(view: &NodeView, cluster: &ClusterView) -> Value {
+    let node = &view.node;
     let next = cluster.root_rotation.iter().map(|next| (&next.trust_root_digest, &next.cert_pem));
     let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
     let mut value = json(node);
@@ -101,8 +98,8 @@ fn object(node: &Node, leader: bool, reachable: bool, cluster: &ClusterView) -> 
     }
     if let Some(manager) = &node.manager_status {
         value["ManagerStatus"] = json!({
-            "Leader": leader,
-            "Reachability": if reachable { "reachable" } else { "unreachable" },
+            "Leader": view.is_leader,
+            "Reachability": if view.is_reachable { "reachable" } else { "unreachable" },
             "Addr": manager.addr,
             "RaftID": manager.raft_id,
         });
@@ -110,7 +107,8 @@ fn object(node: &Node, leader: bool, reachable: bool, cluster: &ClusterView) -> 
     value
 }
 
-fn pretty(node: &Node, leader: bool, reachable: bool) -> String {
+fn pretty(view: &NodeView) -> String {
+    let node = &view.node;
     let mut out = String::new();
     let mut put = |line: String| output::push_line(&mut out, line);
     put(format!("ID:\t\t\t{}", node.id));
@@ -138,8 +136,8 @@ fn pretty(node: &Node, leader: bool, reachable: bool) -> String {
     if let Some(manager) = &node.manager_status {
         put("Manager Status:".to_owned());
         put(format!(" Address:\t\t{}", manager.addr));
-        put(format!(" Raft Status:\t\t{}", manager_status(node, leader, reachable)));
-        put(format!(" Leader:\t\t{}", if leader { "Yes" } else { "No" }));
+        put(format!(" Raft Status:\t\t{}", manager_status(view)));
+        put(format!(" Leader:\t\t{}", if view.is_leader { "Yes" } else { "No" }));
     }
     if let Some(description) = &node.description {
         put("Platform:".to_owned());
@@ -164,17 +162,21 @@ fn pretty(node: &Node, leader: bool, reachable: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use types::NodeId;
     use types::node::NodeDescription;
+    use types::{Node, NodeId};
 
     use super::*;
+
+    fn worker(node: Node) -> NodeView {
+        NodeView { node, is_leader: false, is_reachable: false }
+    }
 
     #[test]
     fn subnets_of_the_machine_are_shown() {
         let mut description = NodeDescription::default();
         description.network.machine_subnets = vec!["10.1.0.0/24".parse().unwrap()];
         let node = Node { description: Some(description), ..Node::new(NodeId::from_number(1)) };
-        let shown = object(&node, false, false, &ClusterView::default());
+        let shown = object(&worker(node), &ClusterView::default());
         let subnets = &shown["Description"]["MachineSubnets"];
         assert_eq!(*subnets, json!(["10.1.0.0/24"]));
     }
@@ -196,7 +198,7 @@ mod tests {
             ..ClusterView::default()
         };
         assert_eq!(
-            object(&node, false, false, &cluster)["Description"]["TLSInfo"],
+            object(&worker(node), &cluster)["Description"]["TLSInfo"],
             json!({"TrustRoot": "root", "CertIssuerSubject": "subject", "CertIssuerPublicKey": "key"})
         );
     }

@@ -1,9 +1,10 @@
 //! `swarmctl node ls`
 
 use clap::Args;
-use proto::control::{ListNodesRequest, NodeView};
+use proto::control::ListNodesRequest;
+use proto::convert::NodeView;
 use serde_json::Value;
-use types::{Node, filter};
+use types::filter;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -46,19 +47,17 @@ impl Ls {
         let control = host.connect().await?.control();
         let request = ListNodesRequest { filters };
         let list = control.list_nodes(request).await?;
-        let rows = rows(list.nodes, &list.self_id)?;
-        self.list.print(&COLUMNS, rows)
+        let self_id = list.self_id.clone();
+        self.list.print(&COLUMNS, rows(list.into_views()?, &self_id))
     }
 }
 
-fn rows(views: Vec<NodeView>, self_id: &str) -> Result<Vec<Row>, Error> {
-    let mut nodes = vec![];
-    for NodeView { node, leader, reachable } in views {
-        let node = Node::try_from(node.unwrap_or_default())?;
-        nodes.push((node.hostname(), node, leader, reachable));
-    }
-    nodes.sort_by(|a, b| natural::order(&a.0, &b.0).then(a.1.id.cmp(&b.1.id)));
-    let rows = nodes.into_iter().map(|(hostname, node, leader, reachable)| {
+fn rows(mut views: Vec<NodeView>, self_id: &str) -> Vec<Row> {
+    views.sort_by(|a, b| {
+        natural::order(&a.node.hostname(), &b.node.hostname()).then(a.node.id.cmp(&b.node.id))
+    });
+    let rows = views.iter().map(|view| {
+        let node = &view.node;
         let is_self = node.id.as_str() == self_id;
         let version =
             node.description.as_ref().map_or("", |description| &description.engine_version);
@@ -66,33 +65,33 @@ fn rows(views: Vec<NodeView>, self_id: &str) -> Result<Vec<Row>, Error> {
             &COLUMNS,
             [
                 format!("{} {}", node.id, if is_self { "*" } else { " " }).into(),
-                hostname.into(),
+                node.hostname().into(),
                 capital(&node.status.state.to_string()).into(),
                 capital(&node.spec.availability.to_string()).into(),
-                manager_status(&node, leader, reachable).into(),
+                manager_status(view).into(),
                 version.into(),
                 node.id.to_string().into(),
                 Value::from(is_self),
             ],
         )
     });
-    Ok(rows.collect())
+    rows.collect()
 }
 
 /// Manager status of a node. Empty for workers.
-pub(super) fn manager_status(node: &Node, leader: bool, reachable: bool) -> &'static str {
-    match (&node.manager_status, leader, reachable) {
-        (None, _, _) => "",
-        (Some(_), true, _) => "Leader",
-        (Some(_), false, true) => "Reachable",
-        (Some(_), false, false) => "Unreachable",
+pub(super) fn manager_status(view: &NodeView) -> &'static str {
+    match view.node.manager_status {
+        None => "",
+        Some(_) if view.is_leader => "Leader",
+        Some(_) if view.is_reachable => "Reachable",
+        Some(_) => "Unreachable",
     }
 }
 
 #[cfg(test)]
 mod tests {
     use types::node::{ManagerStatus, NodeDescription, NodeState, NodeStatus};
-    use types::{NodeId, NodeRole, NodeSpec};
+    use types::{Node, NodeId, NodeRole, NodeSpec};
 
     use super::*;
     use crate::output::format::{Format, list};
@@ -111,7 +110,7 @@ mod tests {
             manager_status,
             ..Node::new(NodeId::from_number(number))
         };
-        NodeView { node: Some((&node).into()), leader: number == 1, reachable: number < 3 }
+        NodeView { node, is_leader: number == 1, is_reachable: number < 3 }
     }
 
     fn show(format: Option<&str>) -> String {
@@ -121,9 +120,9 @@ mod tests {
             view(2, "n2", NodeRole::Manager, NodeState::Ready),
             view(3, "n3", NodeRole::Manager, NodeState::Unknown),
         ];
-        let is_self = NodeId::from_number(2).to_string();
+        let self_id = NodeId::from_number(2).to_string();
         let format: Option<Format> = format.map(|format| format.parse().unwrap());
-        list(&COLUMNS, rows(views, &is_self).unwrap(), format.as_ref(), false).unwrap()
+        list(&COLUMNS, rows(views, &self_id), format.as_ref(), false).unwrap()
     }
 
     #[test]

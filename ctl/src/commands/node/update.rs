@@ -77,7 +77,7 @@ impl Update {
         }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
         if self.plan.plan {
-            return self.plan.print(plan(&connection, &self.node, apply).await?);
+            return self.plan.print(&plan(&connection, &self.node, apply).await?);
         }
         let mut moved = BTreeSet::new();
         if self.move_volumes {
@@ -86,10 +86,10 @@ impl Update {
             // The node is still active, so services run during the copy, and start again if it fails.
             moved = empty_node(&connection, &self.node).await?;
         }
-        // Managers of earlier versions cannot plan it, which must not prevent the change.
+        // Managers of earlier versions cannot plan, which must not prevent the change.
         let is_drain = self.availability == Some(AvailabilityFlag::Drain);
         let mut warnings = match plan(&connection, &self.node, apply).await {
-            Ok(plan) => plan.unwrap_or_default().warnings,
+            Ok(plan) => plan.warnings,
             Err(error) if is_drain => {
                 vec![format!("failed to check which services stay down: {error}")]
             }
@@ -97,13 +97,13 @@ impl Update {
         };
         change(&connection, &self.node, apply).await?;
         if self.move_volumes {
-            // A task can have created a volume there until now.
+            // A task can have created another volume on the node during the first moves.
             moved.extend(empty_node(&connection, &self.node).await?);
             let description = read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
             warnings.extend(remaining(&self.node, &volumes, &moved));
         } else if is_drain && !warnings.is_empty() {
-            // Managers of earlier versions move nothing.
+            // Managers of earlier versions refuse this request, and cannot move volumes.
             let needed = needed_volumes(&connection, &self.node).await;
             if needed.is_ok_and(|volumes| !volumes.is_empty()) {
                 let hint =

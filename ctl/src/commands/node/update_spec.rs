@@ -1,10 +1,10 @@
 //! Updates node specs. Retries if the node changes concurrently.
 
-use proto::control::{ChangePlan, GetNodeRequest, PlanNodeRequest, UpdateNodeRequest};
-use types::{Node, NodeRole, NodeSpec};
+use proto::control::{GetNodeRequest, PlanNodeRequest, UpdateNodeRequest};
+use types::{ChangePlan, Node, NodeRole, NodeSpec};
 
 use crate::connection::connect::Connection;
-use crate::error::{Error, STALE_RETRIES_MAX};
+use crate::error::{Error, retry_if_stale};
 use crate::output;
 
 /// Result of an update.
@@ -20,9 +20,7 @@ pub(crate) async fn change(
     key: &str,
     change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
 ) -> Result<UpdateOutcome, Error> {
-    let control = connection.control();
-    let mut tries = 0;
-    loop {
+    retry_if_stale(async || {
         let node = read(connection, key).await?;
         let mut spec = node.spec.clone();
         change(&mut spec)?;
@@ -34,30 +32,27 @@ pub(crate) async fn change(
             version: node.meta.version.index,
             spec: Some((&spec).into()),
         };
-        match control.update_node(request).await.map_err(Error::from) {
-            Ok(_) => return Ok(UpdateOutcome::Updated),
-            Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
-            Err(error) => return Err(error),
-        }
-    }
+        connection.control().update_node(request).await?;
+        Ok(UpdateOutcome::Updated)
+    })
+    .await
 }
 
-/// Returns what [`change`] would do.
+/// Returns the effects that [`change`] would have.
 pub(crate) async fn plan(
     connection: &Connection,
     key: &str,
     change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
-) -> Result<Option<ChangePlan>, Error> {
+) -> Result<ChangePlan, Error> {
     let mut node = read(connection, key).await?;
     change(&mut node.spec)?;
     let request = PlanNodeRequest { key: node.id.to_string(), spec: Some((&node.spec).into()) };
-    Ok(connection.control().plan_node(request).await?.plan)
+    Ok(connection.control().plan_node(request).await?.into_plan()?)
 }
 
 pub(super) async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
     let request = GetNodeRequest { key: key.to_owned() };
-    let view = connection.control().get_node(request).await?.node;
-    Ok(Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?)
+    Ok(connection.control().get_node(request).await?.into_view()?.node)
 }
 
 /// Sets the role of nodes and prints the result for each.

@@ -6,7 +6,7 @@ use registry::{Client, Credentials, DockerConfig, Options};
 
 use super::{DOCKER_HUB, failed};
 use crate::connection::connect::Host;
-use crate::error::Error;
+use crate::error::{Error, texts};
 use crate::flags::secret_input;
 use crate::output;
 
@@ -49,15 +49,14 @@ impl Login {
         let (registry, credentials) = self.user.read()?;
         let credentials = check(host, &registry, &credentials).await.map_err(|text| {
             let hosts = format!("/etc/containerd/certs.d/{registry}/hosts.toml");
-            Error::Failed(if text.contains("insecure") {
+            Error::Failed(if texts::advises_plain_http(&text) {
                 format!("{text}, or write server = \"http://{registry}\" to {hosts}")
             } else {
                 text
             })
         })?;
         let mut config = DockerConfig::load().map_err(|error| failed(&error))?;
-        let stored = config.store(&registry, &credentials);
-        stored.map_err(|error| failed(&error))?;
+        config.store(&registry, &credentials).map_err(|error| failed(&error))?;
         output::line("Login Succeeded")?;
         Ok(())
     }

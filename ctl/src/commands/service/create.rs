@@ -6,12 +6,12 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use proto::control::plan_service_request::Change;
 use proto::control::{CreateServiceRequest, PlanServiceRequest};
+use types::ServiceSpec;
 use types::constraint::Constraint;
 use types::network::{NetworkAttachmentSpec, PublishedPort};
 use types::preference::Preference;
 use types::route::Route;
 use types::service::ServiceMode;
-use types::{Service, ServiceSpec};
 
 use super::flags::SpecFlags;
 use super::local_ports;
@@ -134,11 +134,11 @@ impl Create {
         if plan.plan {
             let change = Some(Change::Create(request));
             let planned = control.plan_service(PlanServiceRequest { change }).await?;
-            return plan.print(planned.plan);
+            return plan.print(&planned.into_plan()?);
         }
         let created = control.create_service(request).await?;
         created.warnings.iter().for_each(|warning| output::note(format!("warning: {warning}")));
-        let service = Service::try_from(created.service.unwrap_or_default())?;
+        let service = created.into_service()?;
         local_ports::warn(&connection, &service).await;
         crate::commands::route::report(&connection, std::slice::from_ref(&service.spec)).await;
         output::line(service.id)?;

@@ -102,13 +102,7 @@ async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Er
     control.get_service(GetServiceRequest { key }).await?;
     let request =
         ListTasksRequest { services: vec![service.to_owned()], ..ListTasksRequest::default() };
-    let mut tasks = control
-        .list_tasks(request)
-        .await?
-        .tasks
-        .into_iter()
-        .map(Task::try_from)
-        .collect::<Result<Vec<Task>, _>>()?;
+    let mut tasks = control.list_tasks(request).await?.into_tasks()?;
     tasks.retain(|task| task.is_runnable() && task_key::has_container(task));
     tasks.sort_by_key(|task| (task.slot, task.node_id));
     if tasks.is_empty() {

@@ -1,11 +1,12 @@
 //! `swarmctl service inspect`
 
 use clap::Args;
-use proto::control::{GetServiceRequest, ListNetworksRequest};
+use proto::control::ListNetworksRequest;
 use serde_json::{Map, Value, json};
 use types::{Service, Timestamp};
 
 use super::pretty::{NetworkNames, pretty};
+use super::update_spec::read;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
@@ -38,7 +39,7 @@ impl Inspect {
         let mut texts = vec![];
         let mut errors = vec![];
         for key in self.services {
-            match get(&connection, key).await {
+            match read(&connection, &key).await {
                 Ok(service) => {
                     texts.push(pretty(&service, &networks, Timestamp::now()));
                     objects.push(object(&service));
@@ -55,22 +56,14 @@ impl Inspect {
     }
 }
 
-async fn get(connection: &Connection, key: String) -> Result<Service, Error> {
-    let control = connection.control();
-    let found = control.get_service(GetServiceRequest { key }).await?;
-    let view = found.service.unwrap_or_default();
-    Ok(Service::try_from(view.service.unwrap_or_default())?)
-}
-
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
-    Ok(object(&get(connection, key).await?))
+    Ok(object(&read(connection, &key).await?))
 }
 
 async fn network_names(connection: &Connection) -> Result<NetworkNames, Error> {
     let request = ListNetworksRequest::default();
     let list = connection.control().list_networks(request).await?;
-    let networks = list.networks.into_iter();
-    let named = networks.filter_map(|view| {
+    let named = list.networks.into_iter().filter_map(|view| {
         let network = view.network?;
         Some((network.id, network.spec?.name))
     });

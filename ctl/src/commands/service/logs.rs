@@ -8,13 +8,12 @@ use proto::control::{
 };
 use proto::logs::{LogLine, LogOptions, LogStream};
 use proto::rpc::Streaming;
+use types::Timestamp;
 use types::id::short_id;
-use types::{Node, Task, Timestamp};
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
-use crate::output::task_list::truncate;
 
 /// Fetch the logs of a service or task
 #[derive(Args, Debug)]
@@ -122,8 +121,7 @@ impl Logs {
         options: LogOptions,
     ) -> Result<Streaming<ServiceLogsResponse>, Error> {
         let request = ServiceLogsRequest { keys: self.keys.clone(), options: Some(options) };
-        let batches = connection.control().service_logs(request).await?;
-        Ok(batches)
+        Ok(connection.control().service_logs(request).await?)
     }
 
     pub(crate) async fn print_all(
@@ -241,9 +239,8 @@ impl Names {
     async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
         let control = connection.control();
         if !self.nodes.contains_key(&line.node_id) {
-            for view in control.list_nodes(ListNodesRequest::default()).await?.nodes {
-                let node = Node::try_from(view.node.unwrap_or_default())?;
-                self.nodes.insert(node.id.to_string(), node.hostname());
+            for view in control.list_nodes(ListNodesRequest::default()).await?.into_views()? {
+                self.nodes.insert(view.node.id.to_string(), view.node.hostname());
             }
             self.nodes.entry(line.node_id.clone()).or_insert_with(|| line.node_id.clone());
         }
@@ -256,8 +253,7 @@ impl Names {
                     nodes: vec![],
                     filters: vec![],
                 };
-                for task in control.list_tasks(request).await?.tasks {
-                    let task = Task::try_from(task)?;
+                for task in control.list_tasks(request).await?.into_tasks()? {
                     self.tasks.insert(task.id.to_string(), task.name());
                 }
             }

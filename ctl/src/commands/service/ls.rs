@@ -1,7 +1,8 @@
 //! `swarmctl service ls`
 
 use clap::Args;
-use proto::control::{ListServicesRequest, ServiceView};
+use proto::control::ListServicesRequest;
+use proto::convert::ServiceView;
 use types::id::short_id;
 use types::network::PublishMode;
 use types::service::ServiceMode;
@@ -14,7 +15,7 @@ use crate::flags::list::{ListFlags, help};
 use crate::flags::parse::port;
 use crate::output::format::{Column, Row, is_default_table, row, shown};
 use crate::output::natural;
-use crate::output::task_list::{truncate, without_digest};
+use crate::output::task_list::without_digest;
 
 const COLUMNS: [Column; 6] = [
     shown("ID", "ID"),
@@ -41,29 +42,25 @@ impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::SERVICE)?;
         let control = host.connect().await?.control();
-        let views = control.list_services(ListServicesRequest { filters }).await?.services;
+        let views = control.list_services(ListServicesRequest { filters }).await?.into_views()?;
         print(&self.list, views)
     }
 }
 
 pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Error> {
-    list.print(&COLUMNS, rows(views, list)?)
+    list.print(&COLUMNS, rows(views, list))
 }
 
-fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
+fn rows(mut views: Vec<ServiceView>, list: &ListFlags) -> Vec<Row> {
     let is_for_people = is_default_table(list.format.as_ref());
-    let mut services = vec![];
-    for ServiceView { service, running_tasks, desired_tasks, completed_tasks, job: _ } in views {
-        let service = Service::try_from(service.unwrap_or_default())?;
+    views.sort_by(|a, b| natural::order(&a.service.spec.name, &b.service.spec.name));
+    let rows = views.into_iter().map(|view| {
+        let ServiceView { service, running_tasks, desired_tasks, completed_tasks, .. } = view;
         // Programs expect only Docker's additions to the numbers.
         let replicas = match service.trial_position().filter(|_| is_for_people) {
             Some(position) => format!("{running_tasks}/{desired_tasks} (trial {position})"),
             None => replicas(&service, running_tasks, desired_tasks, completed_tasks),
         };
-        services.push((service, replicas));
-    }
-    services.sort_by(|a, b| natural::order(&a.0.spec.name, &b.0.spec.name));
-    let rows = services.into_iter().map(|(service, replicas)| {
         let spec = &service.spec;
         let id = service.id.to_string();
         row(
@@ -78,13 +75,13 @@ fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
             ],
         )
     });
-    Ok(rows.collect())
+    rows.collect()
 }
 
 /// Published ports, including allocated ones.
 fn ports(service: &Service) -> String {
     let endpoint = &service.endpoint;
-    // The spec changed, and ports for it are not allocated yet.
+    // After a change of the spec, the allocated ports are outdated for a moment.
     let ports = if endpoint.spec == service.spec.endpoint {
         &endpoint.ports
     } else {
@@ -128,13 +125,7 @@ mod tests {
         task.container.image = "registry:5000/web:1@sha256:00".into();
         task.placement.max_replicas = max_replicas;
         let service = Service::new(ServiceId::from_number(number << 64), spec);
-        ServiceView {
-            service: Some((&service).into()),
-            running_tasks: 1,
-            desired_tasks: 3,
-            completed_tasks: 2,
-            job: None,
-        }
+        ServiceView { service, running_tasks: 1, desired_tasks: 3, completed_tasks: 2, job: None }
     }
 
     #[test]
@@ -148,7 +139,7 @@ mod tests {
             view(4, "migrate", job, 0),
         ];
         assert_eq!(
-            list(&COLUMNS, rows(views, &ListFlags::default()).unwrap(), None, false).unwrap(),
+            list(&COLUMNS, rows(views, &ListFlags::default()), None, false).unwrap(),
             "ID             NAME      MODE             REPLICAS               IMAGE                 PORTS\n\
              000000000000   agent     global           1/3                    registry:5000/web:1\n\
              000000000000   migrate   replicated-job   1/3 (2/10 completed)   registry:5000/web:1\n\

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proto::control::{ServiceProgress, TaskProgress};
+use proto::convert::ServiceView;
 use types::service::ServiceMode;
 use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
@@ -69,9 +70,9 @@ impl Progress {
         let Some(service) = view.service else {
             return Ok(None);
         };
-        let desired = usize::try_from(service.desired_tasks).unwrap_or(usize::MAX);
-        let stable = usize::try_from(service.running_tasks).unwrap_or(usize::MAX);
-        let service = Service::try_from(service.service.unwrap_or_default())?;
+        let ServiceView { service, desired_tasks, running_tasks, .. } = service.try_into()?;
+        let desired = usize::try_from(desired_tasks).unwrap_or(usize::MAX);
+        let stable = usize::try_from(running_tasks).unwrap_or(usize::MAX);
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
             task.current && failed.iter().any(|state| u32::from(state.number()) == task.state)

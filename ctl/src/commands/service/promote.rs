@@ -43,8 +43,7 @@ pub(crate) async fn promote(
     all: bool,
 ) -> Result<Vec<Service>, Error> {
     let response = connection.control().promote(PromoteRequest { of: Some(of), all }).await?;
-    let services: Vec<Service> =
-        response.services.into_iter().map(Service::try_from).collect::<Result<_, _>>()?;
+    let services = response.into_services()?;
     for service in &services {
         output::line(&service.spec.name)?;
     }

@@ -189,7 +189,7 @@ impl Update {
         };
         if self.plan.plan {
             let planned = plan(&connection, &self.service, &what, self.image_flags);
-            return self.plan.print(Box::pin(planned).await?);
+            return self.plan.print(&Box::pin(planned).await?);
         }
         let service = write(&connection, &self.service, &what, self.image_flags).await?;
         output::line(&self.service)?;

@@ -2,7 +2,6 @@
 
 use clap::Args;
 use proto::control::list_deployments_request::Of;
-use types::Service;
 
 use crate::commands::history::HistoryFlags;
 use crate::commands::route;
@@ -30,7 +29,7 @@ impl History {
         let of = Of::Stack(self.name.clone());
         self.flags.run(&connection, of).await?;
         if self.flags.is_table() {
-            // The history is complete without it.
+            // The history is complete without these warnings, so an error is ignored.
             let _ = warn_of_certificates(&connection, &self.name).await;
         }
         Ok(())
@@ -38,9 +37,7 @@ impl History {
 }
 
 async fn warn_of_certificates(connection: &Connection, stack: &str) -> Result<(), Error> {
-    let mut specs = vec![];
-    for view in super::services(connection, stack, vec![]).await? {
-        specs.push(Service::try_from(view.service.unwrap_or_default())?.spec);
-    }
+    let views = super::services(connection, stack, vec![]).await?;
+    let specs: Vec<_> = views.into_iter().map(|view| view.service.spec).collect();
     route::warn_of_certificates(connection, &specs).await
 }

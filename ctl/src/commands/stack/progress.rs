@@ -78,15 +78,15 @@ impl WaitFlags {
         let mut pending = vec![];
         let mut images = vec![];
         for view in services(connection, stack, vec![]).await? {
-            let service = Service::try_from(view.service.unwrap_or_default())?;
+            let service = view.service;
             images.extend(service.spec.task.image_without_registry().cloned());
             match effects.get(service.spec.name.as_str()) {
-                // It runs later.
+                // A job with a schedule runs later.
                 _ if service.spec.schedule.is_some() => {}
                 Some(ObjectEffect::Keep) => pending.push((service, Operation::Unchanged)),
                 Some(ObjectEffect::Update) => pending.push((service, operation)),
                 Some(_) => pending.push((service, Operation::Update)),
-                // It belongs to an earlier deployment.
+                // The service belongs to an earlier deployment.
                 None => {}
             }
         }
@@ -101,7 +101,7 @@ impl WaitFlags {
                 Ok(())
             }
         });
-        // The first failure ends it, because services that depend on that one would wait forever.
+        // The first failure ends the wait, because dependent services would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
         let mut watches = std::pin::pin!(watches.try_collect::<()>());
         let watched = std::future::poll_fn(|context| {
@@ -155,7 +155,8 @@ impl Board {
         }
     }
 
-    /// Shows it once the state of all services is known. Before, it would miss those that run.
+    /// Shows the board once the state of all services is known. Earlier, it would not count all
+    /// services that run.
     fn start(&mut self) {
         if !self.is_shown && self.count > 0 && self.known.len() == self.count {
             self.is_shown = true;

@@ -144,7 +144,7 @@ pub(super) fn outcome(
         let errors = problems.map(|problem| Error::Failed(located(project, problem)));
         return Err(Error::Several(errors.collect()));
     }
-    Ok(response.plan.unwrap_or_default().try_into()?)
+    Ok(response.into_plan()?)
 }
 
 /// A problem with its position in the files.

@@ -2,7 +2,6 @@
 
 use clap::{ArgAction, Args};
 use proto::control::RemoveStackRequest;
-use types::ChangePlan;
 
 use super::report;
 use crate::connection::connect::Host;
@@ -61,8 +60,8 @@ impl Rm {
                     return Err(Error::Interrupted(text));
                 }
             };
-            let plan: ChangePlan = match removed {
-                Ok(removed) => removed.plan.unwrap_or_default().try_into()?,
+            let plan = match removed {
+                Ok(removed) => removed.into_plan()?,
                 Err(error) => {
                     errors.push(error);
                     continue;

@@ -31,14 +31,12 @@ impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if self.to.is_some() {
-            // An earlier daemon would ignore the number.
+            // An earlier daemon would ignore `--to`. It has no history, so this request fails there.
             deployments(&connection, Of::Stack(self.name.clone())).await?;
         }
         let request = RollbackStackRequest { name: self.name.clone(), dry_run: false, to: self.to };
-        let response = connection.control().rollback_stack(request).await?;
-        let plan = response.plan.unwrap_or_default().try_into()?;
+        let plan = connection.control().rollback_stack(request).await?.into_plan()?;
         report::changes(&connection, &self.name, &plan).await?;
-        let wait = self.wait.wait(&connection, &self.name, &plan, Operation::Rollback);
-        wait.await
+        self.wait.wait(&connection, &self.name, &plan, Operation::Rollback).await
     }
 }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Code;
 use types::node::NodeState;
-use types::{Node, Task, TaskState};
+use types::{Task, TaskState};
 
 use super::PERIOD;
 use crate::connection::connect::{Connection, Host};
@@ -169,9 +169,10 @@ impl Sources {
         }
         let control = self.connection.control();
         let nodes = control.list_nodes(ListNodesRequest::default()).await?;
+        let self_id = nodes.self_id.clone();
         let mut sources = BTreeMap::new();
-        for view in nodes.nodes {
-            let node = Node::try_from(view.node.unwrap_or_default())?;
+        for view in nodes.into_views()? {
+            let node = view.node;
             let source =
                 Source { id: node.id.to_string(), hostname: node.hostname(), keys: vec![] };
             if node.status.state == NodeState::Ready {
@@ -194,7 +195,7 @@ impl Sources {
                 .collect();
             if tasks.is_none() {
                 // This node can have a container without a task.
-                on.insert(nodes.self_id.clone());
+                on.insert(self_id.clone());
             }
             for id in on {
                 if let Some(source) = sources.get_mut(&id) {
@@ -202,8 +203,7 @@ impl Sources {
                 }
             }
         }
-        let sources = sources.into_values();
-        Ok(sources.filter(|source| !source.keys.is_empty()).collect())
+        Ok(sources.into_values().filter(|source| !source.keys.is_empty()).collect())
     }
 
     /// The tasks of a service, or a single one. `None` if there is neither.
@@ -211,18 +211,14 @@ impl Sources {
         let control = self.connection.control();
         let request =
             ListTasksRequest { services: vec![key.to_owned()], ..ListTasksRequest::default() };
-        let tasks = match control.list_tasks(request).await {
-            Err(status) if status.code() == Code::NotFound => {
-                let key = key.to_owned();
-                match control.get_task(GetTaskRequest { key }).await {
-                    Err(status) if status.code() == Code::NotFound => return Ok(None),
-                    task => task?.task.into_iter().collect(),
-                }
-            }
-            tasks => tasks?.tasks,
-        };
-        let tasks = tasks.into_iter().map(Task::try_from);
-        Ok(Some(tasks.collect::<Result<_, _>>()?))
+        match control.list_tasks(request).await {
+            Err(status) if status.code() == Code::NotFound => {}
+            list => return Ok(Some(list?.into_tasks()?)),
+        }
+        match control.get_task(GetTaskRequest { key: key.to_owned() }).await {
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            found => Ok(Some(vec![found?.into_task()?])),
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::commands::route;
 use crate::connection::connect::{Connection, Host};
-use crate::error::{Error, STALE_RETRIES_MAX};
+use crate::error::{Error, retry_if_stale};
 use crate::flags::signing_keys;
 use crate::output;
 use crate::output::human::go_duration;
@@ -76,14 +76,8 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let mut tries = 0;
-        loop {
-            // The leader changes the same object, for example when it raises the feature level.
-            match self.update(&connection).await {
-                Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
-                result => return result,
-            }
-        }
+        // The leader changes the same object, for example when it raises the feature level.
+        retry_if_stale(async || self.update(&connection).await).await
     }
 
     async fn update(&self, connection: &Connection) -> Result<(), Error> {
@@ -124,7 +118,7 @@ impl Update {
         }
         output::line("Swarm updated.")?;
         if spec.routes != stored.routes
-            && let Ok(list) = route::list(connection, false).await
+            && let Ok(list) = route::list(connection).await
         {
             route::warn_of_proxies(&list);
         }
@@ -146,26 +140,20 @@ impl Update {
         spec: &ClusterSpec,
         updated: &proto::objects::ClusterSpec,
     ) -> Result<(), Error> {
-        let ignored = match () {
-            () if self.replace_after.is_some() && updated.replace_after.is_none() => {
-                "--replace-after"
-            }
-            () if self.trusted_keys.is_used()
-                && updated.trusted_keys.len() != spec.trusted_keys.len() =>
-            {
-                "trusted keys"
-            }
-            () if spec.verifies_local_images() && updated.verify_local_images.is_none() => {
-                "--verify-local-images"
-            }
-            () => "",
+        let ignored = if self.replace_after.is_some() && updated.replace_after.is_none() {
+            "--replace-after"
+        } else if self.trusted_keys.is_used()
+            && updated.trusted_keys.len() != spec.trusted_keys.len()
+        {
+            "trusted keys"
+        } else if spec.verifies_local_images() && updated.verify_local_images.is_none() {
+            "--verify-local-images"
+        } else {
+            return Ok(());
         };
-        if !ignored.is_empty() {
-            return Err(Error::Failed(format!(
-                "this manager does not support {ignored}: upgrade all managers first"
-            )));
-        }
-        Ok(())
+        Err(Error::Failed(format!(
+            "this manager does not support {ignored}: upgrade all managers first"
+        )))
     }
 
     fn applied_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
@@ -183,7 +171,8 @@ impl Update {
     }
 }
 
-/// Gives the current root CA to those that name none, so that they are not asked to sign for a later one.
+/// Gives the current root CA to the external CAs that name none, so that they do not have to sign
+/// for a later root CA.
 fn with_root(mut external_cas: Vec<ExternalCa>, root_pem: &str) -> Vec<ExternalCa> {
     for external in &mut external_cas {
         if external.ca_cert_pem.trim().is_empty() {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use proto::Reason;
 use proto::daemon::ExportVolumeRequest;
 
 use super::progress::Progress;
@@ -56,11 +57,10 @@ impl Export {
         let output = ArchiveOutput::new(path)?;
         let volumes = host.connect().await?.volumes()?;
         let request = ExportVolumeRequest { name: self.name.clone(), no_pause: !self.pause };
-        let mut chunks = match volumes.export(request).await {
-            Err(status) if status.message().contains("no such volume") => {
+        let mut chunks = match volumes.export(request).await.map_err(Error::from) {
+            Err(error) if error.reason() == Some(Reason::NoVolume) => {
                 return Err(Error::Failed(format!(
-                    "{}: find its node with `swarmctl volume ls --all-nodes`, and select that with --node",
-                    Error::Refused(status)
+                    "{error}: find its node with `swarmctl volume ls --all-nodes`, and select that with --node"
                 )));
             }
             response => response?,
@@ -78,5 +78,5 @@ impl Export {
 
 /// Whether a new file can take this name. Devices, pipes and links receive the archive themselves.
 fn is_replaceable(path: &Path) -> bool {
-    path.symlink_metadata().ok().is_none_or(|found| found.is_file())
+    path.symlink_metadata().ok().is_none_or(|metadata| metadata.is_file())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use proto::control::{GetNodeRequest, ListNodesRequest};
+use proto::control::GetNodeRequest;
 use proto::daemon::ImportVolumeRequest;
 use types::Node;
 use types::node::NodeState;
@@ -14,6 +14,7 @@ use super::progress::Progress;
 use crate::commands::image::upload::Upload;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
+use crate::flags::node::nodes;
 use crate::output;
 
 /// How long the managers may take to name the other copies.
@@ -59,7 +60,7 @@ impl Import {
         upload.run(message, async |messages| volumes.import(messages).await).await?;
         drop(progress);
         // An import also works on a worker, without a swarm and without a leader.
-        let others = tokio::time::timeout(ANSWER_MAX, Box::pin(other_nodes(&connection))).await;
+        let others = tokio::time::timeout(ANSWER_MAX, other_nodes(&connection)).await;
         if let Ok(Ok(others)) = others
             && let Some(warning) = other_copy(&self.name, &others)
         {
@@ -71,21 +72,18 @@ impl Import {
 
 /// All nodes but the one that has received the archive.
 async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let control = connection.control();
     let key = connection.node().unwrap_or("self").to_owned();
-    let own = control.get_node(GetNodeRequest { key }).await?;
-    let own = own.node.and_then(|view| view.node).unwrap_or_default();
-    let list = control.list_nodes(ListNodesRequest::default()).await?;
-    let views = list.nodes.into_iter();
-    let nodes = views.filter_map(|view| view.node);
-    let others = nodes.filter(|node| node.id != own.id).map(Node::try_from);
-    Ok(others.collect::<Result<Vec<_>, _>>()?)
+    let own_id = connection.control().get_node(GetNodeRequest { key }).await?.into_view()?.node.id;
+    let mut nodes = nodes(connection).await?;
+    nodes.retain(|node| node.id != own_id);
+    Ok(nodes)
 }
 
-/// The warning about a copy that tasks keep using. Those of a node that is down take the import.
+/// The warning about a copy on another node, which its tasks keep using. The tasks of a node that
+/// is down use the imported volume instead.
 fn other_copy(name: &str, others: &[Node]) -> Option<String> {
     let holder = others.iter().find(|node| {
-        let mut volumes = node.description.iter().flat_map(|found| &found.volumes);
+        let mut volumes = node.description.iter().flat_map(|description| &description.volumes);
         node.status.state != NodeState::Down
             && volumes.any(|volume| volume.name == name && !volume.is_shared)
     });

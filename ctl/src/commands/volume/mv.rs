@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use proto::control::{
-    GetVolumeMoveRequest, GetVolumeMoveResponse, ListNeededVolumesRequest, MoveVolumeRequest,
-};
+use proto::control::{GetVolumeMoveRequest, ListNeededVolumesRequest, MoveVolumeRequest};
+use proto::convert::MoveView;
 use tokio::time::Instant;
 use types::volume::old_copy_name;
-use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
+use types::volume_move::{MovePhase, MoveStep};
 
 use super::progress::Progress;
 use crate::connection::connect::{Connection, Host};
@@ -50,7 +49,7 @@ impl Move {
         if self.to.as_deref() == Some("") {
             return Err(Error::Usage("--to is empty: name a node".to_owned()));
         }
-        // The managers move it, so `--node` can only mean the node with the volume.
+        // The managers move the volume, so `--node` can only mean the node with the volume.
         let from = self.from.as_deref().or(host.selected_node());
         let connection = host.with_node(None).connect().await?;
         let request = MoveVolumeRequest {
@@ -115,9 +114,7 @@ async fn move_volume(
             "\nThe move continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
         )),
     };
-    let from = &view.from;
-    let to = &view.to;
-    let moved = VolumeMove::try_from(view.volume_move.clone().unwrap_or_default())?;
+    let MoveView { volume_move: moved, from, to, .. } = view;
     tried.extend(moved.volumes.iter().cloned());
     if moved.phase == MovePhase::Canceled {
         let names = Vec::from_iter(moved.volumes).join(", ");
@@ -139,18 +136,19 @@ async fn move_volume(
 }
 
 /// Shows the progress of a move until it has ended.
-async fn wait(connection: &Connection, id: u64) -> Result<GetVolumeMoveResponse, Error> {
+async fn wait(connection: &Connection, id: u64) -> Result<MoveView, Error> {
     let control = connection.control();
     let progress = Progress::new();
     let mut answered_at = Instant::now();
     loop {
         match control.get_volume_move(GetVolumeMoveRequest { id }).await {
-            Ok(view) => {
+            Ok(response) => {
+                let view = MoveView::try_from(response)?;
                 if view.has_ended {
                     return Ok(view);
                 }
                 answered_at = Instant::now();
-                progress.show(describe(&view)?);
+                progress.show(describe(view));
             }
             Err(status) if answered_at.elapsed() > OUTAGE_MAX => {
                 let error = Error::from(status);
@@ -164,9 +162,8 @@ async fn wait(connection: &Connection, id: u64) -> Result<GetVolumeMoveResponse,
     }
 }
 
-fn describe(view: &GetVolumeMoveResponse) -> Result<String, Error> {
-    let moving = VolumeMove::try_from(view.volume_move.clone().unwrap_or_default())?;
-    let report = MoveReport::try_from(view.report.clone().unwrap_or_default())?;
+fn describe(view: MoveView) -> String {
+    let MoveView { volume_move: moving, to, report, .. } = view;
     let activity = match moving.phase {
         MovePhase::Copying if report.step == MoveStep::CaughtUp => {
             "waiting for the images of its tasks".to_owned()
@@ -185,5 +182,5 @@ fn describe(view: &GetVolumeMoveResponse) -> Result<String, Error> {
         MovePhase::Canceled => "canceling".to_owned(),
     };
     let names = Vec::from_iter(moving.volumes).join(", ");
-    Ok(format!("moving {names} to {}: {activity}", view.to))
+    format!("moving {names} to {to}: {activity}")
 }

@@ -11,6 +11,7 @@ use super::Document;
 use super::document::{Endpoint, LEN_MAX};
 use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
+use crate::home;
 
 /// Name of the predefined context, which uses the daemon on this host.
 pub(crate) const DEFAULT: &str = "default";
@@ -24,10 +25,9 @@ pub(crate) struct ContextStore {
 impl ContextStore {
     /// The store in the user's home directory.
     pub(crate) fn of_user() -> Result<Self, Error> {
-        let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).ok_or_else(|| {
+        home::swarm_dir().map(Self::at).ok_or_else(|| {
             Error::Failed("cannot find contexts in ~/.swarm: HOME is not set".to_owned())
-        })?;
-        Ok(Self::at(Path::new(&home).join(".swarm")))
+        })
     }
 
     pub(crate) fn at(dir: PathBuf) -> Self {

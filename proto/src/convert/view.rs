@@ -1,0 +1,134 @@
+//! The responses of the control API as domain types, for its clients.
+
+use types::volume_move::{MoveReport, VolumeMove};
+use types::{ChangePlan, Config, Network, Node, Secret, Service, Task};
+
+use super::ConvertError;
+use crate::{control, local};
+
+/// A node, with its position among the managers.
+#[derive(Clone, Debug)]
+pub struct NodeView {
+    pub node: Node,
+    pub is_leader: bool,
+    /// Whether the node is a manager that the leader reaches.
+    pub is_reachable: bool,
+}
+
+impl TryFrom<control::NodeView> for NodeView {
+    type Error = ConvertError;
+
+    fn try_from(view: control::NodeView) -> Result<Self, ConvertError> {
+        Ok(Self { node: single(view.node)?, is_leader: view.leader, is_reachable: view.reachable })
+    }
+}
+
+/// A service, with the numbers of its tasks.
+#[derive(Clone, Debug)]
+pub struct ServiceView {
+    pub service: Service,
+    pub running_tasks: u64,
+    pub desired_tasks: u64,
+    pub completed_tasks: u64,
+    /// `None` unless the service is a job.
+    pub job: Option<control::JobView>,
+}
+
+impl TryFrom<control::ServiceView> for ServiceView {
+    type Error = ConvertError;
+
+    fn try_from(view: control::ServiceView) -> Result<Self, ConvertError> {
+        Ok(Self {
+            service: single(view.service)?,
+            running_tasks: view.running_tasks,
+            desired_tasks: view.desired_tasks,
+            completed_tasks: view.completed_tasks,
+            job: view.job,
+        })
+    }
+}
+
+/// A move of volumes, with its progress.
+#[derive(Clone, Debug)]
+pub struct MoveView {
+    pub volume_move: VolumeMove,
+    /// The hostname of the node that had the volumes.
+    pub from: String,
+    /// The hostname of the node that receives the volumes.
+    pub to: String,
+    pub report: MoveReport,
+    pub has_ended: bool,
+}
+
+impl TryFrom<control::GetVolumeMoveResponse> for MoveView {
+    type Error = ConvertError;
+
+    fn try_from(response: control::GetVolumeMoveResponse) -> Result<Self, ConvertError> {
+        Ok(Self {
+            volume_move: single(response.volume_move)?,
+            from: response.from,
+            to: response.to,
+            report: single(response.report)?,
+            has_ended: response.has_ended,
+        })
+    }
+}
+
+impl control::NetworkView {
+    /// Decodes the field `network`.
+    pub fn to_network(&self) -> Result<Network, ConvertError> {
+        single(self.network.clone())
+    }
+}
+
+impl local::LocalNetwork {
+    /// Decodes the field `network`.
+    pub fn to_network(&self) -> Result<Network, ConvertError> {
+        single(self.network.clone())
+    }
+}
+
+/// Gives each response a method that decodes its main field with [`single`] or [`list`].
+macro_rules! responses {
+    ($($response:ident::$method:ident -> $type:ty = $decode:ident($field:ident);)+) => {$(
+        impl control::$response {
+            #[doc = concat!("Decodes the field `", stringify!($field), "`.")]
+            pub fn $method(self) -> Result<$type, ConvertError> {
+                $decode(self.$field)
+            }
+        }
+    )+};
+}
+
+responses! {
+    GetNodeResponse::into_view -> NodeView = single(node);
+    ListNodesResponse::into_views -> Vec<NodeView> = list(nodes);
+    GetServiceResponse::into_view -> ServiceView = single(service);
+    ListServicesResponse::into_views -> Vec<ServiceView> = list(services);
+    CreateServiceResponse::into_service -> Service = single(service);
+    UpdateServiceResponse::into_service -> Service = single(service);
+    RunJobResponse::into_service -> Service = single(service);
+    PromoteResponse::into_services -> Vec<Service> = list(services);
+    GetTaskResponse::into_task -> Task = single(task);
+    ListTasksResponse::into_tasks -> Vec<Task> = list(tasks);
+    GetSecretResponse::into_secret -> Secret = single(secret);
+    ListSecretsResponse::into_secrets -> Vec<Secret> = list(secrets);
+    UpdateSecretResponse::into_services -> Vec<Service> = list(services);
+    GetConfigResponse::into_config -> Config = single(config);
+    ListConfigsResponse::into_configs -> Vec<Config> = list(configs);
+    UpdateConfigResponse::into_services -> Vec<Service> = list(services);
+    PlanNodeResponse::into_plan -> ChangePlan = single(plan);
+    PlanServiceResponse::into_plan -> ChangePlan = single(plan);
+    DeployStackResponse::into_plan -> ChangePlan = single(plan);
+    RollbackStackResponse::into_plan -> ChangePlan = single(plan);
+    RemoveStackResponse::into_plan -> ChangePlan = single(plan);
+}
+
+/// Decodes a message. An absent message counts as an empty one, as everywhere in protobuf.
+fn single<T: TryFrom<W>, W: Default>(message: Option<W>) -> Result<T, T::Error> {
+    T::try_from(message.unwrap_or_default())
+}
+
+fn list<T: TryFrom<W>, W>(messages: Vec<W>) -> Result<Vec<T>, T::Error> {
+    messages.into_iter().map(T::try_from).collect()
+}

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::program::make_work_directories;
 use crate::resources::BuildResources;
 
-/// Files that stay as they are while this exists.
+/// Files that neither change nor are removed while this value exists.
 #[derive(Clone)]
 pub(crate) enum Files {
     /// Starting with the lowest layer.
@@ -45,7 +45,7 @@ impl Files {
         }
     }
 
-    /// Blocks.
+    /// Opens the files for reading. Several layers are mounted as an overlay. Blocks.
     pub(crate) fn open(&self, resources: &BuildResources) -> Result<LayerMount, Error> {
         let directories = self.directories(resources)?;
         if let [only] = &directories[..] {

@@ -49,7 +49,7 @@ fn functions(items: TokenStream) -> TokenStream {
         if output.is_empty() {
             output = parse("-> ()");
         }
-        // Without the arrow.
+        // The arrow consists of two tokens, which are skipped.
         let output = with_lifetime(output.into_iter().skip(2).collect());
         changed.extend(parse("-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output ="));
         changed.extend(output);

@@ -97,7 +97,7 @@ impl Findings<'_> {
         }
     }
 
-    /// Compares the case of all instructions with that of most.
+    /// Warns about instructions whose case differs from that of the majority.
     fn casing(&mut self) {
         let file = self.file;
         let instructions = file.stages.iter().flat_map(|stage| &stage.instructions);

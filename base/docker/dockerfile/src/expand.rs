@@ -12,6 +12,20 @@ const COMPARISONS_MAX: usize = 50_000_000;
 /// Returns the value of a variable; `None` if it is not set.
 type Lookup<'a> = dyn Fn(&str) -> Option<String> + 'a;
 
+/// The kind of a text, which determines the meaning of its quotes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TextKind {
+    Word,
+    Document,
+}
+
+/// The treatment of escape characters. A pattern keeps them, because it interprets them itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Escapes {
+    Removed,
+    Kept,
+}
+
 /// A variable without a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unset(pub String);
@@ -34,20 +48,21 @@ impl<'a> Expander<'a> {
     /// # Errors
     /// If the syntax is invalid, a required variable is not set or the result is too long.
     pub fn word(&mut self, text: &str) -> Result<String, String> {
-        self.expand(text, true)
+        self.expand(text, TextKind::Word)
     }
 
     /// Expands a document, whose quotes are plain characters.
     pub fn document(&mut self, text: &str) -> Result<String, String> {
-        self.expand(text, false)
+        self.expand(text, TextKind::Document)
     }
 
-    fn expand(&mut self, text: &str, has_quotes: bool) -> Result<String, String> {
+    fn expand(&mut self, text: &str, kind: TextKind) -> Result<String, String> {
         if !text.contains(['$', '"', '\'', self.escape]) {
             return Ok(text.to_owned());
         }
+        let has_quotes = kind == TextKind::Word;
         let mut run = Expansion { rest: text, depth: 0, has_quotes, expander: self };
-        let expanded = run.until(None, false);
+        let expanded = run.until(None, Escapes::Removed);
         expanded.map_err(|problem| {
             let start: String = text.chars().take(200).collect();
             format!("failed to process \"{start}\": {problem}")
@@ -74,8 +89,8 @@ impl Expansion<'_, '_, '_> {
         next
     }
 
-    /// Expands up to a character, which is removed. A pattern keeps its escape characters.
-    fn until(&mut self, end: Option<char>, is_pattern: bool) -> Result<String, String> {
+    /// Expands up to the character `end`, which is removed, or with `None` to the end of the text.
+    fn until(&mut self, end: Option<char>, escapes: Escapes) -> Result<String, String> {
         let mut result = String::new();
         loop {
             let Some(char) = self.next() else {
@@ -92,7 +107,7 @@ impl Expansion<'_, '_, '_> {
                 '"' if self.has_quotes => self.double_quoted(&mut result)?,
                 '$' => result.push_str(&self.variable()?),
                 char if char == self.expander.escape => {
-                    if is_pattern {
+                    if escapes == Escapes::Kept {
                         result.push('\\');
                     }
                     result.extend(self.next());
@@ -200,7 +215,7 @@ impl Expansion<'_, '_, '_> {
             other if is_empty_unset => return unsupported(&format!(":{other}")),
             other => return unsupported(&other.to_string()),
         }
-        let word = self.until(Some('}'), false)?;
+        let word = self.until(Some('}'), Escapes::Removed)?;
         let value = self.value(name);
         let value = value.filter(|value| !(is_empty_unset && value.is_empty()));
         match (modifier, value) {
@@ -222,7 +237,7 @@ impl Expansion<'_, '_, '_> {
         if is_longest {
             self.next();
         }
-        let mut pattern = Glob::of_shell(&self.until(Some('}'), true)?);
+        let mut pattern = Glob::of_shell(&self.until(Some('}'), Escapes::Kept)?);
         let mut chars: Vec<char> = value.chars().collect();
         if modifier == '%' {
             pattern = pattern.reversed();
@@ -244,8 +259,8 @@ impl Expansion<'_, '_, '_> {
         if replaces_all {
             self.next();
         }
-        let pattern = Glob::of_shell(&self.until(Some('/'), true)?);
-        let replacement = self.until(Some('}'), false)?;
+        let pattern = Glob::of_shell(&self.until(Some('/'), Escapes::Kept)?);
+        let replacement = self.until(Some('}'), Escapes::Removed)?;
         let chars: Vec<char> = value.chars().collect();
         let steps_each = if pattern.is_open() { chars.len() } else { 1 };
         check_work(chars.len().saturating_mul(steps_each), &pattern)?;

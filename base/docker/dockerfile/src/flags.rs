@@ -17,7 +17,7 @@ pub(crate) enum Takes {
 pub(crate) struct Flags(Vec<(String, Option<String>)>);
 
 impl Flags {
-    /// Takes the flags from the start of the arguments. Returns the others.
+    /// Splits the arguments into the flags at their start and the rest.
     pub(crate) fn split(arguments: &str) -> (Self, &str) {
         let mut flags = Vec::new();
         let mut rest = arguments.trim_start();

@@ -9,7 +9,10 @@ enum Part {
     /// `*`
     Many,
     /// `[a-z]`, or `[^a-z]` if negated.
-    Class(Vec<(char, char)>, bool),
+    Class {
+        ranges: Vec<(char, char)>,
+        is_negated: bool,
+    },
 }
 
 /// A pattern with `*` and `?`, whose `\` makes the next character plain.
@@ -45,7 +48,7 @@ impl Glob {
                         ranges.push((first, last));
                     }
                     chars.next();
-                    Part::Class(ranges, is_negated)
+                    Part::Class { ranges, is_negated }
                 }
                 char => Part::Char(char),
             });
@@ -91,6 +94,7 @@ impl Glob {
 
     /// Lengths of all starts of a text that match, ascending.
     pub(crate) fn prefixes<'a>(&'a self, text: &'a [char]) -> impl Iterator<Item = usize> + 'a {
+        // `reached[i]` is true if the first `i` parts match the characters read so far.
         let mut reached = vec![false; self.0.len() + 1];
         reached[0] = true;
         self.skip_many(&mut reached);
@@ -114,7 +118,7 @@ impl Glob {
                 Part::Many => next[at] = true,
                 Part::Any => next[at + 1] = true,
                 Part::Char(own) => next[at + 1] |= *own == char,
-                Part::Class(ranges, is_negated) => {
+                Part::Class { ranges, is_negated } => {
                     let is_member = ranges.iter().any(|(a, z)| (*a..=*z).contains(&char));
                     next[at + 1] |= is_member != *is_negated;
                 }

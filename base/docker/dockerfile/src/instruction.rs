@@ -8,7 +8,7 @@ use types::similar::proposal;
 
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
-use crate::words::pairs;
+use crate::words::{Pairs, pairs};
 pub use copy::Copy;
 pub use run::{Mount, MountKind, MountOptions, Network, Run, Sharing};
 use types::container_spec::Healthcheck;
@@ -106,34 +106,34 @@ impl Instruction {
             "RUN" => Self::Run(Box::new(Run::parse(raw)?)),
             "HEALTHCHECK" => Self::Healthcheck(Box::new(healthcheck::parse(text)?)),
             "ONBUILD" => Self::OnBuild(trigger(raw)?),
-            "ARG" => Self::Arg(definitions(some("ARG", rest)?, escape)?),
+            "ARG" => Self::Arg(definitions(required("ARG", rest)?, escape)?),
             "CMD" => Self::Cmd(command()),
             "ENTRYPOINT" => Self::Entrypoint(command()),
             "ENV" | "LABEL" => {
                 let found = pairs(&name, rest, escape).map_err(Problem::Syntax)?;
-                some(&name, rest)?;
+                required(&name, rest)?;
                 if found.pairs.iter().any(|(key, _)| key.is_empty()) {
                     return Err(format!("{name} names can not be blank").into());
                 }
-                let pairs = found.pairs;
-                let is_legacy = found.is_legacy;
+                let Pairs { pairs, is_legacy } = found;
                 match name.as_str() {
                     "ENV" => Self::Env { pairs, is_legacy },
                     _label => Self::Label { pairs, is_legacy },
                 }
             }
-            "EXPOSE" => Self::Expose(list(some("EXPOSE", rest)?, false)),
+            "EXPOSE" => Self::Expose(split_at_spaces(required("EXPOSE", rest)?)),
             "VOLUME" => {
-                let paths = list(some("VOLUME", rest)?, true);
+                let text = required("VOLUME", rest)?;
+                let paths = json(text).unwrap_or_else(|| split_at_spaces(text));
                 if paths.iter().any(|path| path.trim().is_empty()) {
                     return Err("VOLUME specified can not be an empty string".to_owned().into());
                 }
                 Self::Volume(paths)
             }
-            "MAINTAINER" => Self::Maintainer(one("MAINTAINER", rest)?),
-            "STOPSIGNAL" => Self::StopSignal(one("STOPSIGNAL", rest)?),
-            "USER" => Self::User(one("USER", rest)?),
-            "WORKDIR" => Self::WorkDir(one("WORKDIR", rest)?),
+            "MAINTAINER" => Self::Maintainer(single("MAINTAINER", rest)?),
+            "STOPSIGNAL" => Self::StopSignal(single("STOPSIGNAL", rest)?),
+            "USER" => Self::User(single("USER", rest)?),
+            "WORKDIR" => Self::WorkDir(single("WORKDIR", rest)?),
             "SHELL" => match command() {
                 Command::Exec(shell) if !shell.is_empty() => Self::Shell(shell),
                 Command::Exec(_) => {
@@ -177,22 +177,19 @@ fn json(text: &str) -> Option<Vec<String>> {
     is_list.then(|| serde_json::from_str(text).ok()).flatten()
 }
 
-/// Words that are separated by white space, or a JSON list.
-fn list(text: &str, accepts_json: bool) -> Vec<String> {
-    let words = || text.split_whitespace().map(str::to_owned).collect();
-    let listed = accepts_json.then(|| json(text)).flatten();
-    listed.unwrap_or_else(words)
+fn split_at_spaces(text: &str) -> Vec<String> {
+    text.split_whitespace().map(str::to_owned).collect()
 }
 
 /// Rejects missing arguments.
-fn some<'a>(name: &str, text: &'a str) -> Result<&'a str, Problem> {
+fn required<'a>(name: &str, text: &'a str) -> Result<&'a str, Problem> {
     match text {
         "" => Err(format!("{name} requires at least one argument").into()),
         text => Ok(text),
     }
 }
 
-fn one(name: &str, text: &str) -> Result<String, Problem> {
+fn single(name: &str, text: &str) -> Result<String, Problem> {
     match text {
         "" => Err(format!("{name} requires exactly one argument").into()),
         text => Ok(text.to_owned()),
@@ -212,7 +209,7 @@ fn definitions(text: &str, escape: char) -> Result<Vec<(String, Option<String>)>
 
 /// The instruction for other images, with its documents.
 fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
-    let text = some("ONBUILD", &raw.arguments)?;
+    let text = required("ONBUILD", &raw.arguments)?;
     let name = text.split_whitespace().next().unwrap_or_default();
     match name.to_uppercase().as_str() {
         "ONBUILD" => {
@@ -231,7 +228,8 @@ fn trigger(raw: &RawInstruction) -> Result<String, Problem> {
     Ok(trigger)
 }
 
-/// Flags that only a newer version of Docker or special hardware has.
+/// Rejects flags that only a newer version of Docker or special hardware supports. `names` contains
+/// each flag with its reason.
 fn unsupported(flags: &Flags, names: &[(&str, &str)]) -> Result<(), Problem> {
     let found = names.iter().find(|(name, _)| flags.has(name));
     found

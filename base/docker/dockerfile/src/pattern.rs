@@ -45,7 +45,7 @@ impl PathPattern {
         for (at, name) in names.iter().enumerate() {
             match name.split_once("**") {
                 Some(("", "")) if at + 1 == names.len() => {
-                    // At the end, it does not stand for the directory itself.
+                    // At the end of a pattern, `**` does not match the directory itself.
                     parts.extend([Part::Directories, Part::Name(Glob::of_path("*")?)]);
                 }
                 Some(("", "")) => parts.push(Part::Directories),
@@ -74,6 +74,7 @@ impl PathPattern {
     }
 
     pub(crate) fn compare(&self, path: &str) -> Comparison {
+        // `reached[i]` is true if the first `i` parts match the names read so far.
         let mut reached = vec![false; self.0.len() + 1];
         reached[0] = true;
         self.skip_directories(&mut reached);

@@ -92,7 +92,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
     String::from_utf16(&units.collect::<Option<Vec<u16>>>()?).ok()
 }
 
-/// Reads the directives, which end at the first line that is none.
+/// Reads the directives, which end at the first line that is not a directive.
 pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
     let mut found = Directives { escape: '\\', check: CheckOptions::default() };
     let mut seen: Vec<String> = Vec::new();
@@ -129,7 +129,8 @@ pub(crate) fn directives(text: &str) -> Result<Directives, Error> {
     Ok(found)
 }
 
-/// Whether this parser replaces the image.
+/// Whether the image in a `syntax` directive is the standard front end, whose language this parser
+/// reads.
 fn is_own_syntax(image: &str) -> bool {
     let image = image.strip_prefix("docker.io/").unwrap_or(image);
     let name = image.split([':', '@']).next().unwrap_or_default();
@@ -161,7 +162,7 @@ pub(crate) fn instructions(text: &str, escape: char) -> Result<Vec<RawInstructio
 
 struct Scanner<'a> {
     lines: Vec<&'a str>,
-    /// Index of the next line, which is the number of the last one.
+    /// Index of the next line. It equals the number of the line read last, which counts from 1.
     next: usize,
     escape: char,
 }

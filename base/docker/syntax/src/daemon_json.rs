@@ -126,7 +126,10 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
 #[must_use]
 pub fn similar(name: &str) -> Option<&'static str> {
     let has_name = |option: &str| option.strip_prefix("--") == Some(name);
-    let of_option = known().find(|(_, meaning)| matches!(meaning, Meaning::Option(option) | Meaning::Adapted(option, _) if has_name(option)));
+    let of_option = known().find(|(_, meaning)| match meaning {
+        Meaning::Option(option) | Meaning::Adapted(option, _) => has_name(option),
+        _ => false,
+    });
     if let Some((known, _)) = of_option {
         return Some(known);
     }
@@ -135,7 +138,8 @@ pub fn similar(name: &str) -> Option<&'static str> {
 
 fn known() -> impl Iterator<Item = (&'static str, Meaning)> {
     let options = OPTIONS.map(|(name, option)| (name, Meaning::Option(option)));
-    (options.into_iter())
+    options
+        .into_iter()
         .chain(ADAPTED.map(|(name, (option, text))| (name, Meaning::Adapted(option, text))))
         .chain(UNNECESSARY.map(|(name, reason)| (name, Meaning::Unnecessary(reason))))
         .chain(DIFFERENT.map(|(name, reason)| (name, Meaning::Different(reason))))

@@ -24,6 +24,8 @@ pub fn grace_period(text: &str) -> Result<Duration, String> {
 /// A duration in its largest unit.
 pub fn rounded(duration: Duration) -> String {
     let secs = duration.as_secs();
+    // Docker's steps: hours from 90 minutes on, days from 2 days, weeks from 2 weeks, months from
+    // 60 days, and years from 2 years.
     match secs {
         0 => "Less than a second".to_owned(),
         1 => "1 second".to_owned(),

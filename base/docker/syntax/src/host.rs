@@ -17,20 +17,23 @@ pub fn host(text: &str) -> Result<HostAlias, String> {
 
 /// A mapping to remove: a name, and an address if not all of them are meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostMatch(String, Option<HostAlias>);
+pub struct HostMatch {
+    name: String,
+    exact: Option<HostAlias>,
+}
 
 /// Parses `NAME`, `NAME:IP` or `NAME=IP`.
 pub fn host_match(text: &str) -> Result<HostMatch, String> {
     match parts(text) {
         ("", _) => Err("it must be NAME or NAME:IP".to_owned()),
-        (name, None) => Ok(HostMatch(name.to_owned(), None)),
-        (name, Some(_)) => Ok(HostMatch(name.to_owned(), Some(host(text)?))),
+        (name, None) => Ok(HostMatch { name: name.to_owned(), exact: None }),
+        (name, Some(_)) => Ok(HostMatch { name: name.to_owned(), exact: Some(host(text)?) }),
     }
 }
 
 impl HostMatch {
     pub fn matches(&self, alias: &HostAlias) -> bool {
-        let Self(name, exact) = self;
+        let Self { name, exact } = self;
         exact.as_ref().map_or(alias.name == *name, |exact| exact == alias)
     }
 }

@@ -95,7 +95,7 @@ fn apparmor(value: &str) -> Result<AppArmorOptions, String> {
 
 /// Parses an option for SELinux.
 fn label(value: &str) -> Result<SecurityOption, String> {
-    let part = match value.split_once(':') {
+    let (part, value) = match value.split_once(':') {
         Some(("user", value)) => (LabelPart::User, value),
         Some(("role", value)) => (LabelPart::Role, value),
         Some(("type", value)) => (LabelPart::Type, value),
@@ -116,7 +116,7 @@ fn label(value: &str) -> Result<SecurityOption, String> {
             );
         }
     };
-    Ok(SecurityOption::LabelPart(part.0, part.1.to_owned()))
+    Ok(SecurityOption::LabelPart(part, value.to_owned()))
 }
 
 fn seccomp(
@@ -134,7 +134,7 @@ fn seccomp(
         serde_json::from_str(without_mark(&text)).map_err(|error| format!("{value}: {error}"))?;
     Ok(SeccompOptions {
         mode: SeccompMode::Custom,
-        // Without spaces and line breaks.
+        // Serializing the profile again removes its spaces and line breaks.
         profile: profile.to_string(),
     })
 }

@@ -36,7 +36,8 @@ pub fn volume(text: &str) -> Result<Mount, String> {
         let key = match option {
             "ro" => "readonly",
             "nocopy" => "volume-nocopy",
-            // The others have no effect on Linux, and all containers can access a volume.
+            // `z` and `Z` only relabel bind mounts, because all containers can access a volume. The
+            // other ignored options have no effect on Linux.
             "z" if kind == MountKind::Bind => "relabel=shared",
             "Z" if kind == MountKind::Bind => "relabel=private",
             "rw" | "z" | "Z" | "cached" | "delegated" | "consistent" => continue,

@@ -88,7 +88,7 @@ impl Execution {
             }
             Value::Object(map) => {
                 let mut items: Vec<_> = map.into_iter().collect();
-                items.sort_by(|a, b| a.0.cmp(&b.0));
+                items.sort_by(|(a, _), (b, _)| a.cmp(b));
                 items.into_iter().map(|(key, item)| (Value::from(key), item)).collect()
             }
             Value::Null => vec![],

@@ -74,6 +74,8 @@ struct Parser {
     depth: usize,
 }
 
+/// The keyword `else` or `end` that has ended a list of nodes, with its position; `None` at the end
+/// of the template.
 type Closing = Option<(String, usize)>;
 
 impl Parser {

@@ -83,7 +83,7 @@ pub fn value(field: &str, task: &Task, task_node: TaskNode<'_>) -> Result<String
         ".Node.Platform.OS" => task_node.platform.os.clone(),
         ".Node.Platform.Architecture" => task_node.platform.architecture.clone(),
         ".Task.ID" => task.id.to_string(),
-        // With the id, as SwarmKit's naming has it; listings show it without.
+        // The name includes the ID of the task, as in SwarmKit, whereas listings omit it.
         ".Task.Name" => task.container_name(),
         ".Task.Slot" if task.slot == 0 => node_id(),
         ".Task.Slot" => task.slot.to_string(),

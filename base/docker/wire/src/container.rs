@@ -54,7 +54,7 @@ pub struct NewContainer {
     mac_address: String,
     labels: Labels,
     shell: Vec<String>,
-    // Only descriptions show these two, as in Docker on Linux.
+    // `args_escaped` and `on_build` have no effect except in descriptions, as in Docker on Linux.
     args_escaped: bool,
     on_build: Option<Vec<String>>,
     stop_signal: String,
@@ -119,7 +119,8 @@ impl NewContainer {
             system_paths: host.system_paths(),
             cpu_period_us: host.cpu_period_us(),
             shell: self.shell.clone(),
-            console_size: (host.console_size)
+            console_size: host
+                .console_size
                 .filter(|size| *size != [0, 0])
                 .map(|[rows, columns]| ConsoleSize { rows, columns }),
             requested: Requested::new(),
@@ -235,7 +236,7 @@ impl NewContainer {
             networks[0].mac_address = self.mac_address.to_ascii_lowercase();
         }
         if mode.is_exclusive() || mode == NetworkMode::Bridge && networks == [primary.clone()] {
-            // The worker refuses all that remain.
+            // With an exclusive mode, the worker rejects the request if further endpoints remain.
             networks.retain(|endpoint| *endpoint != primary);
             return (mode, networks);
         }

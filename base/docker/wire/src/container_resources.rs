@@ -11,6 +11,7 @@ use crate::Error;
 use crate::host_config::{DeviceLimit, HostConfig};
 use crate::is_default;
 
+/// Replaces a stored setting, unless the new value is zero or empty.
 fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
     if !is_default(&new) {
         *stored = new;

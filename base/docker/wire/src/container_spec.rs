@@ -132,8 +132,8 @@ impl ContainerSpec {
             return Err(Error::field("ContainerSpec.Isolation", problem));
         }
         let stored = std::mem::take(spec);
-        let secrets = self.secrets.into_iter().map(|one| one.resolve(&stored.secrets));
-        let configs = self.configs.into_iter().map(|one| one.resolve(&stored.configs));
+        let secrets = self.secrets.into_iter().map(|secret| secret.resolve(&stored.secrets));
+        let configs = self.configs.into_iter().map(|config| config.resolve(&stored.configs));
         let mounts = self
             .mounts
             .into_iter()
@@ -175,7 +175,7 @@ impl ContainerSpec {
             init: self.init.unwrap_or_default(),
             tty: self.tty,
             open_stdin: self.open_stdin,
-            sysctls: (self.sysctls.into_iter()).map(|(name, value)| (name.into(), value)).collect(),
+            sysctls: self.sysctls.into_iter().map(|(name, value)| (name.into(), value)).collect(),
             oom_score_adj: self.oom_score_adj,
             // Docker's services lack these, so an update keeps them.
             stop_delay: stored.stop_delay,

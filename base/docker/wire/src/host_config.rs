@@ -15,13 +15,14 @@ pub(crate) use request::each;
 use crate::mount::{self, Mount};
 use crate::{is_default, null_if_empty};
 
-/// Also the body of an update, of which only the resources and the restart policy apply.
+/// The `HostConfig` of a container. It is also the body of an update, of which only the resources
+/// and the restart policy apply.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HostConfig {
     #[serde(serialize_with = "null_if_empty")]
     pub binds: Vec<String>,
-    /// The client writes it.
+    /// The file to which the client writes the ID. The daemon only stores its name.
     #[serde(rename = "ContainerIDFile")]
     pub container_id_file: String,
     pub log_config: LogConfig,
@@ -86,7 +87,7 @@ pub struct HostConfig {
     #[serde(serialize_with = "null_if_empty")]
     pub device_cgroup_rules: Vec<String>,
     pub memory_reservation: u64,
-    /// With the memory. -1 means no limit, as in the fields below.
+    /// Limit of memory and swap together. -1 means no limit, as in the fields below.
     pub memory_swap: i64,
     pub memory_swappiness: Option<i64>,
     /// Never true in answers: the daemon discards it.
@@ -94,7 +95,7 @@ pub struct HostConfig {
     pub pids_limit: Option<i64>,
     #[serde(serialize_with = "null_if_empty")]
     pub ulimits: Vec<Ulimit>,
-    /// In answers, those that `binds` cannot express.
+    /// In answers, only the mounts that `binds` cannot express.
     #[serde(skip_serializing_if = "is_default", serialize_with = "mount::with_stored_fields")]
     pub(crate) mounts: Vec<Mount>,
     pub masked_paths: Option<Vec<String>>,
@@ -157,7 +158,7 @@ pub struct DeviceLimit {
     pub weight: u16,
 }
 
-/// With Docker's order of the fields.
+/// A resource limit, with Docker's order of the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Ulimit {

@@ -55,7 +55,7 @@ pub struct ContainerDocument {
     /// Size in bytes of the files that the container has changed, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_rw: Option<u64>,
-    /// The same with its image.
+    /// Like `size_rw`, but including the files of the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_root_fs: Option<u64>,
     pub mounts: Vec<MountPoint>,
@@ -152,7 +152,7 @@ pub struct MountPoint {
     pub propagation: String,
 }
 
-/// The networks. The other addresses are those on the default bridge.
+/// The networks of a container. The addresses at the top level are those on the default bridge.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkSettings {

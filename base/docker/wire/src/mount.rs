@@ -100,11 +100,14 @@ impl Mount {
             tmpfs_options,
             bind: Bind {
                 propagation: bind.propagation.unwrap_or_default(),
-                recursive: match () {
-                    () if bind.non_recursive => BindRecursive::Disabled,
-                    () if bind.read_only_non_recursive => BindRecursive::Writable,
-                    () if bind.read_only_force_recursive => BindRecursive::Readonly,
-                    () => BindRecursive::Enabled,
+                recursive: if bind.non_recursive {
+                    BindRecursive::Disabled
+                } else if bind.read_only_non_recursive {
+                    BindRecursive::Writable
+                } else if bind.read_only_force_recursive {
+                    BindRecursive::Readonly
+                } else {
+                    BindRecursive::Enabled
                 },
                 create_mountpoint: bind.create_mountpoint,
                 relabel: bind.relabel,

@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use types::docker_names::VXLAN_IDS_OPTION;
 use types::network::{AddressPool, NetworkDriver};
-use types::{Labels, Meta, Network as StoredNetwork, NetworkId, NetworkSpec, Timestamp};
+use types::{Labels, Meta, Network as StoredNetwork, NetworkSpec, Timestamp};
 
 use crate::Error;
 use crate::{is_default, some, time};
@@ -372,9 +372,8 @@ impl From<&StoredNetwork> for AttachedNetwork {
     fn from(network: &StoredNetwork) -> Self {
         let wire = Network::new(network, false);
         let driver = |options| DriverState { name: wire.driver.to_owned(), options };
-        let id: NetworkId = network.id;
         Self {
-            id: id.to_string(),
+            id: network.id.to_string(),
             meta: network.meta,
             spec: AttachedSpec {
                 name: wire.name.clone(),
@@ -407,7 +406,7 @@ mod tests {
             let body = json!({"Driver": "overlay", "Options": {"encrypted": value}});
             let new: NewNetwork = crate::json::convert(body).unwrap();
             let network = StoredNetwork {
-                id: NetworkId::MAX,
+                id: types::NetworkId::MAX,
                 meta: Meta::default(),
                 spec: new.into_spec().unwrap().0,
                 subnets: vec![],

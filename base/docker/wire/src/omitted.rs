@@ -8,7 +8,7 @@ use types::resources::ResourceRequirements;
 use types::update::UpdateConfig;
 use types::volume::VolumeOptions;
 
-/// Whether it is the value that Go gives a field that is not set, or an empty object.
+/// Whether a value is the one that Go gives a field that is not set, or an empty object.
 pub(crate) fn is_blank(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -72,7 +72,8 @@ pub(crate) fn update_config<S: Serializer>(
         let ratio = config.max_failure_ratio.to_string().parse();
         shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
-    // Without them, an update would get the defaults.
+    // These three stay even if they are zero, because an update without them would get the
+    // defaults.
     omit_blank(&mut shown, "", &["Parallelism", "Monitor", "MaxFailureRatio"]);
     shown.serialize(serializer)
 }

@@ -145,7 +145,7 @@ impl Config {
         let mut config: Self = crate::json::convert(value).map_err(|error| invalid(&error))?;
         config.check_interface()?;
         config.check_container()?;
-        // Docker's client prints them as they are.
+        // These texts are escaped here, because Docker's client prints them as they are.
         for text in [&mut config.description, &mut config.documentation] {
             *text = escape::value(text).into_owned();
         }
@@ -231,7 +231,8 @@ impl Config {
         all
     }
 
-    /// With any other type, a plugin only has a loopback interface, as in Docker.
+    /// Whether the plugin uses the network of the node. With any other type than `host`, it only
+    /// has a loopback interface, as in Docker.
     pub fn has_host_network(&self) -> bool {
         self.network.kind == "host"
     }

@@ -7,9 +7,9 @@ use types::service::{JobStatus, ServiceMode};
 use types::update::{UpdateConfig, UpdateState, UpdateStatus as StoredUpdate};
 use types::{Labels, Meta, ServiceId, ServiceSpec as StoredSpec, Timestamp};
 
-use crate::Error;
+use self::spelling::Defaults;
 use crate::task_spec::{Network, TaskSpec};
-use crate::{Empty, is_default, keep};
+use crate::{Empty, Error, is_default, keep};
 
 mod spelling;
 
@@ -104,7 +104,7 @@ impl Service {
     /// The service as in Docker's answers.
     pub fn new(service: &types::Service, service_status: Option<ServiceStatus>) -> Self {
         let previous = service.previous_spec.as_ref();
-        let spec = spelling::shown(&service.spec, false);
+        let spec = spelling::shown(&service.spec, Defaults::Omitted);
         let mut endpoint = crate::omitted::short_endpoint(&service.endpoint);
         if spec.get("EndpointSpec").is_none() {
             endpoint["Spec"] = json!({});
@@ -113,7 +113,7 @@ impl Service {
             id: service.id,
             meta: service.meta,
             spec,
-            previous_spec: previous.map(|spec| spelling::shown(spec, false)),
+            previous_spec: previous.map(|spec| spelling::shown(spec, Defaults::Omitted)),
             endpoint,
             update_status: service.update_status.as_ref().map(Into::into),
             service_status,
@@ -123,7 +123,10 @@ impl Service {
 
     /// The service with the settings that its client has left out.
     pub fn with_defaults(service: &types::Service) -> Self {
-        Self { spec: spelling::shown(&service.spec, true), ..Self::new(service, None) }
+        Self {
+            spec: spelling::shown(&service.spec, Defaults::Inserted),
+            ..Self::new(service, None)
+        }
     }
 }
 

@@ -36,7 +36,7 @@ struct Orchestration {
     task_history_retention_limit: Option<i64>,
 }
 
-/// Only the first setting exists here. The others have Docker's defaults.
+/// Only `snapshot_interval` can be changed. The other fields only accept the defaults of Docker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Raft {

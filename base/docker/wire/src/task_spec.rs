@@ -133,8 +133,10 @@ impl From<&StoredSpec> for TaskSpec {
 
 impl From<Placement> for StoredPlacement {
     fn from(placement: Placement) -> Self {
-        let preferences =
-            placement.preferences.into_iter().map(|one| one.spread.spread_descriptor.into());
+        let preferences = placement
+            .preferences
+            .into_iter()
+            .map(|preference| preference.spread.spread_descriptor.into());
         Self {
             constraints: placement.constraints.into_iter().map(Into::into).collect(),
             preferences: preferences.collect(),

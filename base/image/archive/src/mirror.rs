@@ -2,7 +2,7 @@
 //!
 //! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Files are
 //! compared in blocks of 64 KiB, each by a tag. The receiver reads every block of a new or changed
-//! file back from its disk, and fails if the tag differs from the sender's.
+//! file back from its copy, and fails if the tag differs from the sender's.
 //!
 //! Programs may change the files during a pass. After a pass during which no file changes, the copy
 //! equals the directory, and both have the same [`fingerprint`]. In this example, a program changes

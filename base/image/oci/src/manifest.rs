@@ -324,11 +324,11 @@ fn with_known_digests<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Descriptor>
         let algorithm = entry["digest"].as_str().and_then(|text| text.split_once(':'));
         algorithm.is_some_and(|(algorithm, _)| algorithm != "sha256")
     };
-    let known = entries
+    entries
         .into_iter()
         .filter(|entry| !is_foreign(entry))
-        .map(|entry| Descriptor::deserialize(entry).map_err(D::Error::custom));
-    known.collect()
+        .map(|entry| Descriptor::deserialize(entry).map_err(D::Error::custom))
+        .collect()
 }
 
 #[cfg(test)]

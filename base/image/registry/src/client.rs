@@ -55,7 +55,7 @@ const ATTEMPTS_DEFAULT: u32 = 5;
 /// Maximum time to wait if a registry limits the rate of requests. Users and tasks should see the
 /// reason before they give up.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The same while a blob is downloaded.
+/// Replaces [`PAUSE_MAX`] while a blob is downloaded.
 const DOWNLOAD_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Minimum time without a request before the same warning about settings is logged again.
 const WARNING_PAUSE: Duration = Duration::from_hours(1);

@@ -44,7 +44,7 @@ pub fn from_bundle(bundle: &[u8]) -> Option<Signature> {
     let statement = BASE64_STANDARD.decode(envelope["payload"].as_str()?).ok()?;
     Some(Signature {
         message: of_statement(std::str::from_utf8(&statement).ok()?),
-        // A bundle has exactly one.
+        // A bundle has exactly one signature.
         value: envelope["signatures"][0]["sig"].as_str()?.to_owned(),
     })
 }

@@ -14,7 +14,8 @@ pub struct Verified {
     pub digest: Digest,
 }
 
-/// The reason why an image has no valid signature. The texts follow its name. The greater one says more.
+/// The reason why an image has no valid signature. The texts follow the name of the image. Of two
+/// reasons, the greater one is more specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Unverified {
     #[error("is not signed")]

@@ -54,6 +54,7 @@ impl RootBundle {
         &self.pem
     }
 
+    /// Number of certificates in the bundle.
     pub fn roots(&self) -> usize {
         self.certs.len()
     }

@@ -78,11 +78,11 @@ impl PeerCertificate {
     /// Parses the certificate of a connection's peer, which is a node or a remote client. Does not
     /// verify its signature.
     pub fn from_certificate(der: &[u8]) -> Result<Self, Error> {
-        parse_certified(der)
+        parse_peer(der)
     }
 }
 
-fn parse_certified(der: &[u8]) -> Result<PeerCertificate, Error> {
+fn parse_peer(der: &[u8]) -> Result<PeerCertificate, Error> {
     let refuse = |why: String| Error::Certificate { what: CLIENT, why };
     let cert = parse(der).map_err(refuse)?;
     let name = cert.subject();
@@ -199,8 +199,7 @@ fn only<'a>(
     value.as_str().map_err(|e| format!("its {attribute} is not text: {e}"))
 }
 
-/// Certificates count whole seconds and can start before 1970. Neither occurs in certificates of
-/// this cluster.
+/// Converts a time of a certificate, which has whole seconds. A time before 1970 becomes zero.
 fn timestamp(at: ASN1Time) -> Timestamp {
     Timestamp::from_secs(u64::try_from(at.timestamp()).unwrap_or(0))
 }

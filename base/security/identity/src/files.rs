@@ -5,6 +5,12 @@
 //! a crash, the change is completed if the new certificate matches the key file, and undone
 //! otherwise. While the key file is locked this cannot be determined, so recovery waits for the
 //! unlock key.
+//!
+//! ```text
+//! 1. write swarm-root-ca.crt.new, then swarm-node.crt.new   after a crash: both are removed
+//! 2. replace swarm-node.key                                 after a crash: 3 is completed
+//! 3. rename swarm-root-ca.crt.new, then swarm-node.crt.new
+//! ```
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -268,7 +274,8 @@ impl NodeFiles {
         steps.extend(step::replace(NODE_CERT, NODE_CERT_STAGED, CERT_MODE, chain));
         steps.push(Step::SyncDir);
         steps.extend(self.plan_key(&key, lock.as_ref())?);
-        steps.extend(complete(true));
+        steps.extend(put_in_place(ROOT_CERT_STAGED, ROOT_CERT));
+        steps.extend(put_in_place(NODE_CERT_STAGED, NODE_CERT));
         Ok(steps)
     }
 
@@ -299,7 +306,10 @@ impl NodeFiles {
             None => false,
         };
         if is_committed {
-            steps.extend(complete(roots_staged));
+            if roots_staged {
+                steps.extend(put_in_place(ROOT_CERT_STAGED, ROOT_CERT));
+            }
+            steps.extend(put_in_place(NODE_CERT_STAGED, NODE_CERT));
         } else {
             // The node certificate is removed first. Root CA certificates without one have no
             // effect and are removed at the next start.
@@ -326,7 +336,8 @@ impl NodeFiles {
         belongs().map_err(|source| self.unusable(source))
     }
 
-    /// Other users could read the key file, for example because it was copied manually.
+    /// Restricts the key file to its owner. It can have a wider mode, for example after a manual
+    /// copy.
     fn tighten_key(&self) -> Result<(), FilesError> {
         let path = self.dir.join(NODE_KEY);
         match step::tighten(&path, KEY_MODE) {
@@ -374,16 +385,10 @@ fn io_error(doing: &'static str, path: &Path, source: io::Error) -> FilesError {
     FilesError::Io { doing, path: path.to_owned(), source }
 }
 
-/// Renames the new files into place, the node certificate last. Until then, a crash leads to
-/// recovery.
-fn complete(roots_staged: bool) -> Vec<Step> {
-    let rename = |from: &str, to: &str| Step::Rename { from: from.to_owned(), to: to.to_owned() };
-    let mut steps = Vec::new();
-    if roots_staged {
-        steps.extend([rename(ROOT_CERT_STAGED, ROOT_CERT), Step::SyncDir]);
-    }
-    steps.extend([rename(NODE_CERT_STAGED, NODE_CERT), Step::SyncDir]);
-    steps
+/// Renames a new file into place. The node certificate must come last, because recovery only
+/// completes a change while its new file exists.
+fn put_in_place(staged: &str, name: &str) -> [Step; 2] {
+    [Step::Rename { from: staged.to_owned(), to: name.to_owned() }, Step::SyncDir]
 }
 
 #[cfg(test)]

@@ -31,14 +31,15 @@ impl Issuer {
     /// of the root CAs. Skips the intermediate certificates of an external CA.
     pub(crate) fn of_chain(chain: &[CertificateDer<'_>], roots: &RootBundle) -> Option<Self> {
         let trusted: Vec<_> = roots.certs().iter().filter_map(|cert| parse(cert).ok()).collect();
-        let between: Vec<_> = chain.get(1..)?.iter().filter_map(|cert| parse(cert).ok()).collect();
+        let intermediates: Vec<_> =
+            chain.get(1..)?.iter().filter_map(|cert| parse(cert).ok()).collect();
         let mut below = parse(chain.first()?).ok()?;
-        for _ in 0..=between.len() {
-            let mut all = trusted.iter().chain(&between);
+        for _ in 0..=intermediates.len() {
+            let mut all = trusted.iter().chain(&intermediates);
             let issuer = all.find(|candidate| has_signed(candidate, &below))?;
-            let issuer_is = Self::new(issuer);
-            if trusted.iter().any(|root| Self::new(root) == issuer_is) {
-                return Some(issuer_is);
+            let identified = Self::new(issuer);
+            if trusted.iter().any(|root| Self::new(root) == identified) {
+                return Some(identified);
             }
             below = issuer.clone();
         }

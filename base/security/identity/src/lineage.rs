@@ -3,6 +3,11 @@
 //!
 //! At each rotation, the old root CA signs a certificate for the key of the new one. A node that
 //! trusts an old root CA follows this chain, and accepts nothing else.
+//!
+//! ```text
+//! trusted: A    lineage: B signed by A, C signed by B    offered: C    accepted
+//! trusted: A    lineage: C signed by B                   offered: C    rejected
+//! ```
 
 use rustls::pki_types::CertificateDer;
 use types::Timestamp;

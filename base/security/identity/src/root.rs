@@ -14,6 +14,13 @@ use zeroize::Zeroizing;
 use crate::certificate::{parse_authority, public_key_of_csr};
 use crate::{CA_NAME, Error, PrivateKey, RootBundle, Subject, organizational_unit};
 
+mod client;
+mod cross;
+mod server;
+
+pub use cross::{ROOT_VALIDITY_LEFT_MIN, check_next_root};
+pub use server::ServerCredential;
+
 /// Validity period of a root CA: 20 years of 365 days, as in SwarmKit (`RootCAExpiration`).
 pub const ROOT_VALIDITY: Duration = Duration::from_secs(630_720_000);
 /// Default validity period of node certificates: 90 days, as in Swarm.
@@ -165,18 +172,11 @@ fn random_serial() -> Result<SerialNumber, Error> {
     Ok(SerialNumber::from_slice(&bytes))
 }
 
-mod cross;
-
-pub use cross::{ROOT_VALIDITY_LEFT_MIN, check_next_root};
-pub use server::ServerCredential;
-
 impl fmt::Debug for RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RootCa").field("not_after", &self.not_after).finish_non_exhaustive()
     }
 }
 
-mod client;
-mod server;
 #[cfg(test)]
 mod tests;

@@ -133,7 +133,7 @@ fn encrypt_content(header: &Header, keys: &header::Keys, content: &[u8]) -> Resu
 pub struct Opened<R> {
     pub header: Header,
     pub content: Zeroizing<Vec<u8>>,
-    /// They have not been read yet.
+    /// The images, which have not been read yet; `None` if the file has none.
     pub images: Option<ImageDecryptor<R>>,
 }
 

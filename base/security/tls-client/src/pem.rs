@@ -63,7 +63,7 @@ impl PemFile {
         Ok(certificates)
     }
 
-    /// The messages of the parser have bytes of the file, which can be those of a key.
+    /// Describes an error of the parser without its message, which can quote bytes of a key.
     fn unreadable(&self, error: &Error) -> PemFileError {
         let has = |text: &[u8]| self.content.windows(text.len()).any(|part| part == text);
         self.invalid(&match error {

@@ -19,7 +19,7 @@ use x509_parser::prelude::{ASN1Time, X509Certificate, X509Version};
 /// Certificates of CAs and of single servers.
 #[derive(Clone, Debug)]
 pub struct TrustedCertificates {
-    /// Those that can issue other certificates.
+    /// The certificates that can issue other certificates.
     authorities: RootCertStore,
     all: Vec<CertificateDer<'static>>,
 }
@@ -86,7 +86,7 @@ fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -
 #[derive(Debug)]
 pub(crate) struct Verifier {
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
-    /// Without it, any certificate is accepted, also one that rustls cannot read.
+    /// With `None`, any certificate is accepted, even one that rustls cannot read.
     pub(crate) trusted: Option<Arc<TrustedCertificates>>,
 }
 

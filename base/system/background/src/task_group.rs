@@ -97,7 +97,7 @@ impl TaskGroup {
         }
     }
 
-    /// Ends all tasks, the last ones after `timeout` wherever they are.
+    /// Requests all tasks to end, and drops those that still run after `timeout`.
     pub async fn stop(&self, timeout: Duration) {
         self.stop.cancel();
         self.tasks.close();

@@ -23,7 +23,8 @@ const PACE_MAX: Duration = Duration::from_secs(1);
 /// Events in order.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// Number of events before these that the reader has missed, also of those that do not match.
+    /// Number of events before this batch that the reader has missed, whether they match its query
+    /// or not.
     pub missed: u64,
     pub events: Vec<Arc<Recorded>>,
 }
@@ -81,7 +82,7 @@ impl Follower {
     async fn changed(&mut self) {
         tokio::time::sleep_until(self.ready_at).await;
         let position = self.position;
-        // The journal exists as long as its readers.
+        // This cannot fail, because each reader keeps the sender alive.
         let _ = self.count.wait_for(|count| *count > position).await;
     }
 

@@ -12,8 +12,8 @@ use types::{Event, EventIndex, EventQuery, Timestamp};
 
 use crate::{EventStream, Follower};
 
-/// Maximum number of events in memory, and the approximate size of their texts in bytes. They need three
-/// times as much.
+/// Maximum number of events in memory, and the approximate size of their texts in bytes. Their
+/// memory is about three times this size.
 const EVENTS_MAX: usize = 5_000;
 const BYTES_MAX: usize = 2 << 20;
 
@@ -167,14 +167,13 @@ impl Journal {
 
 impl Shared {
     pub(crate) fn recent(&self) -> MutexGuard<'_, Recent> {
-        // No code panics while it holds the lock.
         self.recent.lock()
     }
 
     fn notify(&self, recent: MutexGuard<'_, Recent>) {
         let count = recent.count();
         drop(recent);
-        // Two writers can arrive here in the opposite order.
+        // The count never falls, although two writers can arrive here in the opposite order.
         self.count.send_if_modified(|known| {
             let is_newer = count > *known;
             *known = count.max(*known);

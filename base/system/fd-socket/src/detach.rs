@@ -1,4 +1,12 @@
 //! Detaches the process from the daemon that starts it.
+//!
+//! ```text
+//! daemon           DetachedProgram::start: runs the program with a socket as its standard input
+//! first process    start_again: runs itself with --detached, and exits
+//! second process   detach: starts a session, and uses that socket as its first connection
+//! ```
+//!
+//! The second process is not a child of the daemon, and outlives it.
 
 use rustix::process::{
     DumpableBehavior, Resource, getrlimit, set_dumpable_behavior, setrlimit, setsid,

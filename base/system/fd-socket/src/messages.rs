@@ -167,9 +167,8 @@ impl Channel {
 
 fn encode(message: &impl Message, descriptors: usize) -> io::Result<Vec<u8>> {
     let length = message.encoded_len();
-    let (true, Ok(count)) =
-        (length <= MESSAGE_BYTES_MAX && descriptors <= DESCRIPTORS_MAX, u8::try_from(descriptors))
-    else {
+    let fits = length <= MESSAGE_BYTES_MAX && descriptors <= DESCRIPTORS_MAX;
+    let Some(count) = u8::try_from(descriptors).ok().filter(|_| fits) else {
         let what = format!("a message of {length} bytes with {descriptors} descriptors");
         return Err(io::Error::new(ErrorKind::InvalidInput, what));
     };

@@ -39,7 +39,7 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 /// The file cannot be written. Unless only the directory could not be synced, the old content
 /// remains.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = write_temporary(path, content, true)?;
+    let temporary = write_temporary(path, content, Durability::Synced)?;
     or_removed(&temporary, std::fs::rename(&temporary, path))?;
     sync_dir(parent(path))
 }
@@ -50,13 +50,13 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 /// # Errors
 /// The file cannot be written. The old content remains.
 pub fn replace_volatile(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = write_temporary(path, content, false)?;
+    let temporary = write_temporary(path, content, Durability::Volatile)?;
     or_removed(&temporary, std::fs::rename(&temporary, path))
 }
 
 /// Like [`replace`], but keeps an existing file.
 pub fn create(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = write_temporary(path, content, true)?;
+    let temporary = write_temporary(path, content, Durability::Synced)?;
     let linked = std::fs::hard_link(&temporary, path);
     std::fs::remove_file(&temporary)?;
     linked?;
@@ -125,7 +125,7 @@ impl Replacement {
 
 impl Drop for Replacement {
     fn drop(&mut self) {
-        // It no longer exists after the replacement.
+        // After `finish`, the temporary file no longer exists.
         drop(std::fs::remove_file(&self.temporary));
     }
 }
@@ -146,10 +146,19 @@ fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
     Ok((temporary, file))
 }
 
-fn write_temporary(path: &Path, content: &[u8], is_synced: bool) -> io::Result<PathBuf> {
+/// Whether a write waits for the disk.
+#[derive(Clone, Copy)]
+enum Durability {
+    Synced,
+    Volatile,
+}
+
+fn write_temporary(path: &Path, content: &[u8], durability: Durability) -> io::Result<PathBuf> {
     let (temporary, mut file) = create_temporary(path)?;
-    let written =
-        file.write_all(content).and_then(|()| if is_synced { file.sync_all() } else { Ok(()) });
+    let written = file.write_all(content).and_then(|()| match durability {
+        Durability::Synced => file.sync_all(),
+        Durability::Volatile => Ok(()),
+    });
     or_removed(&temporary, written)?;
     Ok(temporary)
 }

@@ -181,6 +181,7 @@ impl Pass<'_> {
         }
     }
 
+    /// Records the result of a removal: progress, or the first failure.
     fn note(&mut self, name: &CStr, removed: Result<(), Errno>) {
         match removed {
             Ok(()) => self.has_progress = true,
@@ -204,8 +205,8 @@ fn unlink(dir: BorrowedFd<'_>, name: &CStr, flags: AtFlags) -> Result<(), Errno>
     with_flags_cleared(dir, name, || unlinkat(dir, name, flags))
 }
 
-/// Repeats what fails because a container with `CAP_LINUX_IMMUTABLE` made the entry or its
-/// directory immutable or append-only, without these flags.
+/// Makes a change. If it is not permitted, clears the flags "immutable" and "append-only" of the
+/// entry and its directory, and tries again. A container with `CAP_LINUX_IMMUTABLE` can set them.
 fn with_flags_cleared(
     dir: BorrowedFd<'_>,
     name: &CStr,

@@ -5,7 +5,7 @@ use std::path::Path;
 use rustix::fs::StatVfs;
 use types::host_check::Finding;
 
-/// Threshold for free space: this share of the file system, with an upper limit.
+/// A file system is nearly full if less than a twentieth of it, and less than 1 GiB, is free.
 const FREE_SHARE: u64 = 20;
 const FREE_BYTES_MAX: u64 = 1 << 30;
 /// Upper limit of the threshold for free inodes.

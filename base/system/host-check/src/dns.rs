@@ -53,7 +53,7 @@ fn responds(server: SocketAddr) -> bool {
         let mut answer = [0; 512];
         let length = loop {
             match socket.recv(&mut answer) {
-                // With a timeout, any signal interrupts it.
+                // Any signal interrupts a socket that has a timeout.
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 received => break received?,
             }

@@ -99,7 +99,7 @@ impl Modules {
         Path::new("/sys/module").join(module).exists()
             || self.file_systems.split_whitespace().any(|name| name == module)
             || self.files.contains(&format!("/{module}.ko"))
-            // Large, so it is read last.
+            // The list of symbols is large, so it is read last.
             || self
                 .symbols
                 .get_or_init(|| read("/proc/kallsyms"))

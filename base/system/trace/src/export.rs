@@ -61,8 +61,9 @@ pub(crate) fn tracer() -> Option<&'static Tracer> {
 /// # Errors
 /// A variable is invalid. Traces stay off.
 pub fn start(service: &'static str) -> Result<(), Error> {
-    let is_off = set("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
-        || set("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
+    let is_off = variable("OTEL_SDK_DISABLED")
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        || variable("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
     let Some(endpoint) = first_set(ENDPOINTS).filter(|_| !is_off) else {
         return Ok(());
     };
@@ -108,19 +109,20 @@ pub async fn finish() {
 }
 
 /// The value of a variable that is not empty.
-fn set(name: &str) -> Option<String> {
+fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn first_set(names: [&'static str; 2]) -> Option<Variable> {
-    names.into_iter().find_map(|name| set(name).map(|value| (name, value)))
+    names.into_iter().find_map(|name| variable(name).map(|value| (name, value)))
 }
 
 /// The description of this process.
 fn resource(service: &'static str) -> Resource {
     let detected = Resource::builder().build();
-    let has_name = set("OTEL_SERVICE_NAME").is_some()
-        || set("OTEL_RESOURCE_ATTRIBUTES").is_some_and(|value| value.contains("service.name="));
+    let has_name = variable("OTEL_SERVICE_NAME").is_some()
+        || variable("OTEL_RESOURCE_ATTRIBUTES")
+            .is_some_and(|value| value.contains("service.name="));
     let mut defaults = vec![];
     if !has_name {
         defaults.push(KeyValue::new("service.name", service));

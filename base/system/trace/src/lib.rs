@@ -69,11 +69,12 @@ impl Span {
         let Some(parent) = parent else {
             return Self::default();
         };
+        let is_remote = true;
         let parent = SpanContext::new(
             TraceId::from_bytes(parent.trace_id),
             SpanId::from_bytes(parent.span_id),
             TraceFlags::SAMPLED,
-            true,
+            is_remote,
             TraceState::default(),
         );
         let parent = Context::new().with_remote_span_context(parent);
@@ -110,7 +111,7 @@ impl Span {
 
     /// Carries out work as a part of this span.
     pub async fn within<T>(&self, work: impl Future<Output = T>) -> T {
-        // Stored once, although two branches use it.
+        // Pinning stores the future once, although two branches use it.
         let work = pin!(work);
         match &self.0 {
             Some(context) => work.with_context(context.clone()).await,

@@ -27,12 +27,15 @@ impl Image {
         self.config.to_string().into_bytes()
     }
 
-    /// Adds the image to a layout, with layers in this order, and returns its descriptor.
-    fn add_to(&self, layout: &mut Layout, is_reversed: bool) -> Value {
-        let mut layers: Vec<_> = { self.layers.iter() }.map(|layer| ("", layer.clone())).collect();
-        if is_reversed {
-            layers.reverse();
-        }
+    /// Adds the image to a layout, and returns its descriptor.
+    fn add_to(&self, layout: &mut Layout) -> Value {
+        let layers: Vec<_> = self.layers.iter().map(|layer| ("", layer.clone())).collect();
+        layout.manifest(&self.config, &layers)
+    }
+
+    /// Like [`Self::add_to`], with the layers in reverse order.
+    fn add_reversed_to(&self, layout: &mut Layout) -> Value {
+        let layers: Vec<_> = self.layers.iter().rev().map(|layer| ("", layer.clone())).collect();
         layout.manifest(&self.config, &layers)
     }
 }
@@ -53,7 +56,7 @@ fn saved(config: String, tags: &Value, layers: Vec<String>) -> Value {
 /// Docker since release 25, with these entries in index.json.
 fn docker_25(images: &[(&Image, Value)], mut layout: Layout) -> Vec<u8> {
     let entries = images.iter().map(|(image, tags)| {
-        image.add_to(&mut layout, false);
+        image.add_to(&mut layout);
         let layers = image.layers.iter().map(|layer| blob(layer));
         saved(blob(&image.config()), tags, layers.collect())
     });
@@ -113,13 +116,13 @@ fn docker_archives_load_completely() {
     let unnamed = || both(Value::Null, Value::Null);
 
     let mut one_listed = Layout::default();
-    let listed = web.add_to(&mut one_listed, false);
+    let listed = web.add_to(&mut one_listed);
     one_listed.named("", listed);
     let archive = docker_25(&unnamed(), one_listed);
     assert_eq!(load("two digests", &archive), [" a,b,c", " d"]);
 
     let mut tag_listed = Layout::default();
-    let listed = db.add_to(&mut tag_listed, false);
+    let listed = db.add_to(&mut tag_listed);
     tag_listed.named("docker.io/library/db:1", listed);
     let archive = docker_25(&both(Value::Null, json!(["db:1"])), tag_listed);
     assert_eq!(load("tag and digest", &archive), ["db:1 d", " a,b,c"]);
@@ -129,7 +132,7 @@ fn docker_archives_load_completely() {
 
     let mut reversed = Layout::default();
     for tag in ["1", "2"] {
-        let listed = web.add_to(&mut reversed, true);
+        let listed = web.add_reversed_to(&mut reversed);
         reversed.named(&format!("docker.io/library/web:{tag}"), listed);
     }
     let archive = docker_25(&[(&web, json!(["web:1", "web:2"]))], reversed);
@@ -170,14 +173,14 @@ fn archives_of_other_tools_load() {
 
     for (name, expected) in [("localhost/web:1", "localhost/web:1 a,b"), ("1", " a,b")] {
         let mut layout = Layout::default();
-        let mut manifest = web.add_to(&mut layout, false);
+        let mut manifest = web.add_to(&mut layout);
         manifest["annotations"] = json!({"org.opencontainers.image.ref.name": name});
         layout.index.push(manifest);
         assert_eq!(load("OCI archives of podman", &layout.build()), [expected]);
     }
 
     let mut layout = Layout::default();
-    let mut manifest = web.add_to(&mut layout, false);
+    let mut manifest = web.add_to(&mut layout);
     manifest["platform"] = json!({"os": "linux", "architecture": web.config["architecture"]});
     let mut record = layout.blob(MANIFEST, b"{}".to_vec());
     record["platform"] = json!({"os": "unknown", "architecture": "unknown"});
@@ -208,7 +211,7 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
     let mut db = image(&["d"]);
     db.config["architecture"] = json!("mips");
     let mut layout = Layout::default();
-    let listed = db.add_to(&mut layout, false);
+    let listed = db.add_to(&mut layout);
     layout.named("docker.io/library/listed:1", listed);
     let images = [(&web, json!(["web:1"])), (&db, json!(["db:1", "web:1"]))];
     let archive = docker_25(&images, layout);
@@ -216,15 +219,15 @@ fn images_of_other_platforms_are_skipped_with_a_warning() {
 
     // Without a name, once in the layout and once in manifest.json.
     let mut layout = Layout::default();
-    let listed = db.add_to(&mut layout, false);
+    let listed = db.add_to(&mut layout);
     layout.index.push(listed);
     let images = [(&web, json!(["web:1"])), (&db, json!(null))];
     let id = Digest::of(&db.config()).to_string();
     assert_eq!(skipped(&docker_25(&images, layout)), [id]);
 
     let mut layout = Layout::default();
-    let usable = web.add_to(&mut layout, false);
-    let listed = db.add_to(&mut layout, false);
+    let usable = web.add_to(&mut layout);
+    let listed = db.add_to(&mut layout);
     layout.index.extend([usable, listed.clone()]);
     let digest = listed["digest"].as_str().unwrap();
     assert_eq!(skipped(&layout.build()), [digest]);

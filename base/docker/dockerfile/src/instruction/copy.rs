@@ -1,6 +1,6 @@
 //! Arguments of `COPY` and `ADD`.
 
-use super::{FROM, Problem, check_from, list};
+use super::{FROM, Problem, check_from, split_at_spaces};
 use crate::Heredoc;
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
@@ -53,7 +53,7 @@ impl Copy {
         check_from(&from)?;
         let mut words = match super::json(rest) {
             Some(words) => words,
-            None if raw.heredocs.is_empty() => list(rest, false),
+            None if raw.heredocs.is_empty() => split_at_spaces(rest),
             None => without_spaces_in_documents(rest, escape),
         };
         if words.len() < 2 {
@@ -95,7 +95,7 @@ fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
-/// `<< EOF` is a single word.
+/// Splits the arguments into words, of which `<< EOF` is a single one.
 fn without_spaces_in_documents(text: &str, escape: char) -> Vec<String> {
     let mut joined: Vec<String> = Vec::new();
     for word in crate::words::words(text, escape) {

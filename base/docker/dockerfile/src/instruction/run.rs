@@ -96,7 +96,7 @@ impl Run {
         ])?;
         let reason = "use a service with generic resources for programs that need a device";
         unsupported(&flags, &[("device", reason)])?;
-        let rest = super::some("RUN", rest)?;
+        let rest = super::required("RUN", rest)?;
         let network = flags.value("network").to_lowercase().parse::<Network>()?;
         let security = flags.value("security").to_lowercase();
         if !["", "sandbox", "insecure"].contains(&security.as_str()) {

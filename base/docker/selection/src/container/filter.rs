@@ -3,7 +3,7 @@
 use regex_lite::Regex;
 use types::Timestamp;
 use types::filter::{Filter, Filters};
-use types::network::Protocol;
+use types::network::{Protocol, PublishedPort};
 
 use super::Container;
 use crate::{Error, invalid};
@@ -132,8 +132,9 @@ impl<'a> Selection<'a> {
             && filters.labels("label", &container.labels)
             && filters.any("network", |value| has_network(container, value))
             && filters.any("volume", |value| has_mount(container, value))
-            && filters.any("expose", |value| has_port(container, value, false))
-            && filters.any("publish", |value| has_port(container, value, true))
+            && filters.any("expose", |value| has_port(container, value, |port| port.target_port))
+            && filters
+                .any("publish", |value| has_port(container, value, |port| port.published_port))
     }
 }
 
@@ -173,13 +174,14 @@ fn has_mount(container: &Container, key: &str) -> bool {
     keys.any(|known| known == key)
 }
 
-fn has_port(container: &Container, value: &str, is_published: bool) -> bool {
+/// Whether the `number` of one of the container's ports is in the range `value`.
+fn has_port(container: &Container, value: &str, number: fn(&PublishedPort) -> u16) -> bool {
     let Some(range) = PortRange::parse(value) else {
         return false;
     };
     container.ports.iter().any(|port| {
-        let number = if is_published { port.published_port } else { port.target_port };
-        range.protocol == port.protocol && (range.first..=range.last).contains(&u32::from(number))
+        range.protocol == port.protocol
+            && (range.first..=range.last).contains(&u32::from(number(port)))
     })
 }
 

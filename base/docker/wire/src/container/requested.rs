@@ -30,7 +30,8 @@ impl NewContainer {
         for (name, value) in self.rare_host_fields() {
             keep(name, value);
         }
-        // It is never disabled. A copy of a container of `swarmctl` keeps its null.
+        // The OOM killer is never disabled. A request that copies a container of `swarmctl` has
+        // `null` here, and keeps it.
         if oom_kill != Some(&Value::Null) {
             keep("OomKillDisable", json!(false));
         }
@@ -39,7 +40,7 @@ impl NewContainer {
         }
         let described = mount::with_stored_fields(&host.mounts, serde_json::value::Serializer);
         if let Some(described) = described.ok().filter(|mounts| given("Mounts") == Some(mounts)) {
-            // It copies a container that `swarmctl` has created.
+            // The request copies a container that `swarmctl` has created.
             keep("Mounts", described);
         }
         let reaches_node = host.privileged || host.pid_mode == "host" || host.ipc_mode == "host";

@@ -80,7 +80,7 @@ impl HostConfig {
         let sysctls = sysctls
             .iter()
             .map(|(name, value)| (name.to_string(), value.clone()))
-            // `Config` has it.
+            // `Config` shows the domain name instead.
             .filter(|(name, _)| name != DOMAIN_NAME);
         Self {
             binds: mounts.iter().filter_map(as_bind).collect(),

@@ -87,7 +87,7 @@ impl HostConfig {
     pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
         let LogConfig { driver, mut options } = self.log_config.clone();
         if driver == "none" {
-            // As in Docker, they only appear in descriptions.
+            // As in Docker, the options of this driver only appear in descriptions.
             options.clear();
         }
         let name = match (driver.is_empty(), options.is_empty()) {

@@ -25,7 +25,8 @@ impl ContainerDocument {
         let mut document = json!(self);
         for (name, value) in &self.requested {
             let (part, is_shown) = match name.as_str() {
-                // Those of the image are added to the volumes, and the quota can be outdated.
+                // The description also has the volumes of the image, and the requested quota can be
+                // outdated.
                 "Volumes" | "CpuPeriod" | "CpuQuota" => continue,
                 "Domainname" | "OnBuild" => ("Config", true),
                 name if STREAMS.contains(&name) => ("Config", true),

@@ -55,7 +55,9 @@ impl ContainerDocument {
     fn add_volumes(&mut self, spec: &ContainerSpec) {
         let paths: Vec<String> = match self.requested.get("Volumes") {
             Some(Value::Object(volumes)) => volumes.keys().cloned().collect(),
-            _ => (spec.mounts.iter())
+            _ => spec
+                .mounts
+                .iter()
                 .filter(|mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL))
                 .map(|mount| mount.target.to_string())
                 .collect(),
@@ -93,7 +95,8 @@ impl ContainerDocument {
         self.mounts.retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
-                // All containers can access a volume. Those of `swarmctl` keep their released, empty mode.
+                // Docker shows `z` for volumes, because all containers can access them. Containers
+                // of `swarmctl` keep the empty mode that earlier releases show.
                 Some(&"") if mount.kind == "volume" && !self.requested.is_empty() => "z".to_owned(),
                 Some(mode) => (*mode).to_owned(),
                 None => String::new(),

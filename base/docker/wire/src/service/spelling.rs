@@ -58,9 +58,9 @@ static DEFAULTS: LazyLock<Value> =
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Spelling {
-    /// Those of [`OPTIONAL`] that the request lacks.
+    /// The fields of [`OPTIONAL`] and [`RESOURCES`] that the request lacks.
     omitted: Vec<String>,
-    /// Those of [`AMBIGUOUS`] that have another form than in the spec.
+    /// The fields of [`AMBIGUOUS`] that the request has in another form than the spec.
     container: Map<String, Value>,
 }
 
@@ -98,8 +98,16 @@ fn has(request: &Map<String, Value>, pointer: &str) -> bool {
     found.is_some_and(|value| !value.is_null())
 }
 
+/// Whether an answer has the defaults of the settings that the client has left out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defaults {
+    Omitted,
+    Inserted,
+}
+
 /// A spec as its client has written it.
-pub(super) fn shown(spec: &StoredSpec, with_defaults: bool) -> Value {
+pub(super) fn shown(spec: &StoredSpec, defaults: Defaults) -> Value {
+    let with_defaults = defaults == Defaults::Inserted;
     let mut shown = json!(ServiceSpec::from(spec));
     let spelling: Spelling = serde_json::from_str(&spec.spelling.0).unwrap_or_default();
     for pointer in OPTIONAL {
@@ -171,20 +179,20 @@ mod tests {
 
     #[test]
     fn answer_is_the_request() {
-        assert_eq!(shown(&created(&request()), false), request());
+        assert_eq!(shown(&created(&request()), Defaults::Omitted), request());
     }
 
     #[test]
     fn failure_ratio_keeps_its_digits() {
         let mut request = request();
         request["UpdateConfig"] = json!({"MaxFailureRatio": 0.1});
-        let shown = shown(&created(&request), false);
+        let shown = shown(&created(&request), Defaults::Omitted);
         assert_eq!(shown["UpdateConfig"]["MaxFailureRatio"], 0.1);
     }
 
     #[test]
     fn defaults_are_inserted_on_request() {
-        let shown = shown(&created(&request()), true);
+        let shown = shown(&created(&request()), Defaults::Inserted);
         assert_eq!(shown["UpdateConfig"]["Parallelism"], 1);
         let container = &shown["TaskTemplate"]["ContainerSpec"];
         assert_eq!(container["StopGracePeriod"], 10_000_000_000_u64);
@@ -193,7 +201,7 @@ mod tests {
     #[test]
     fn inserted_defaults_are_no_change() {
         let spec = created(&request());
-        let answer = shown(&spec, true);
+        let answer = shown(&spec, Defaults::Inserted);
         let mut updated = spec.clone();
         convert::<ServiceSpec>(answer).unwrap().apply(&mut updated).unwrap();
         assert_eq!(updated, spec);
@@ -204,7 +212,7 @@ mod tests {
         let mut spec = created(&request());
         spec.update_config.parallelism = 5;
         Arc::make_mut(&mut spec.task).container.capability_add = ["ALL".into()].into();
-        let shown = shown(&spec, false);
+        let shown = shown(&spec, Defaults::Omitted);
         assert_eq!(shown["UpdateConfig"]["Parallelism"], 5);
         let container = &shown["TaskTemplate"]["ContainerSpec"];
         assert_eq!(container["CapabilityAdd"], json!(["ALL"]));

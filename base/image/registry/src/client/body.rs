@@ -58,8 +58,8 @@ impl Content {
         }
     }
 
-    /// Waits for the response to a request with this content. The outer error is a timeout: an
-    /// upload may take any time while it makes progress.
+    /// Waits for the response to a request with this content. Fails after a timeout, but an upload
+    /// may take any time while it makes progress.
     pub(crate) async fn watch<T>(
         &self,
         response: impl Future<Output = T>,

@@ -227,6 +227,7 @@ impl Connector {
         match proxy.protocol {
             Protocol::Http => Ok((stream, Some(proxy.clone()))),
             Protocol::Https => {
+                // The certificate of a proxy is verified even on a loopback address.
                 let stream = encrypt(stream, &proxy.origin.host, &self.system_tls, false).await;
                 Ok((stream.map_err(failed)?, Some(proxy.clone())))
             }

@@ -75,9 +75,9 @@ impl Download {
         Ok(None)
     }
 
-    /// Reports that the received bytes have a wrong digest. Mirrors that sent some of them are not
-    /// used for 10 minutes. Returns whether a second download can succeed: if there were any, or if
-    /// this one continued after an interruption.
+    /// Reports that the received bytes have a wrong digest. Mirrors that sent some of them are set
+    /// aside for 10 minutes. Returns whether a second download can succeed: if a mirror took part,
+    /// or if this download continued after an interruption.
     pub fn reject(self) -> bool {
         for mirror in &self.mirrors {
             reject_mirror(&self.client.inner.session.transport, mirror);

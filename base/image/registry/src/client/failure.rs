@@ -81,7 +81,7 @@ impl From<hyper::Error> for Failure {
             let error = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             error.is_some_and(|error| error.is::<rustls::Error>())
         });
-        // The file to upload cannot be read, or has changed.
+        // A user error of hyper means that the file to upload cannot be read, or has changed.
         if is_tls || error.is_user() { Self::permanent(reason) } else { Self::temporary(reason) }
     }
 }

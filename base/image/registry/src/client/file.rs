@@ -82,7 +82,7 @@ impl Client {
             }
             let response =
                 Box::pin(transport.send(&request, &rules)).await.map_err(FileError::of)?;
-            let Some(next) = redirect(&Method::GET, &response, false) else {
+            let Some(next) = redirect(&Method::GET, &response, PlainHttp::Never) else {
                 return if response.status.is_success() {
                     Ok(RemoteFile(response))
                 } else {

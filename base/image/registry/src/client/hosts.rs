@@ -41,7 +41,7 @@ pub(crate) struct Host {
     /// Additional headers, for this server only.
     pub(crate) headers: HeaderMap,
     pub(crate) rules: Rules,
-    /// Tells a mirror which registry is meant.
+    /// The domain of the registry, which a mirror receives in the parameter `ns`.
     namespace: Option<String>,
 }
 

@@ -7,7 +7,7 @@ use super::Client;
 use super::access::Access;
 use super::challenge::Challenge;
 use super::hosts::{DOCKER_HUB, Host, Purpose};
-use super::token::{Challenged, Exchange, basic, registry_token};
+use super::token::{Challenged, Exchange, TokenUse, basic, registry_token};
 use super::transport::Request;
 use crate::{Credentials, Error};
 
@@ -58,7 +58,8 @@ impl Client {
                     credentials: Some(credentials),
                 };
                 let scopes = access.scopes(host, &bearer.scope);
-                let mut grant = exchange.token(&session.transport, &scopes, true).await?;
+                let mut grant =
+                    exchange.token(&session.transport, &scopes, TokenUse::Login).await?;
                 if let Some(token) = grant.refresh_token.take().filter(|token| !token.is_empty()) {
                     stored = Credentials::IdentityToken {
                         username: credentials.username().to_owned(),

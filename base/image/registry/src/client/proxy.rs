@@ -205,6 +205,7 @@ impl Proxy {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let failed = |what: &str| Err(io::Error::other(format!("the SOCKS proxy {what}")));
+        // Version 5, with one method: 2 is user name and password, 0 is no authentication.
         let method = if self.user.is_some() { 2 } else { 0 };
         stream.write_all(&[5, 1, method]).await?;
         if stream.read_u16().await? != 0x0500 | u16::from(method) {
@@ -221,6 +222,7 @@ impl Proxy {
                 return failed("refused the user name or password");
             }
         }
+        // Version 5, CONNECT and a reserved byte. The address starts with its type.
         let mut request = vec![5, 1, 0];
         match target.ip() {
             Some(IpAddr::V4(ip)) => request.extend([&[1], &ip.octets()[..]].concat()),
@@ -237,6 +239,7 @@ impl Proxy {
         if reply[1] != 0 {
             return failed(&format!("cannot connect: code {}", reply[1]));
         }
+        // The reply ends with an address and a port, which are skipped.
         let address_len = match reply[3] {
             1 => 4,
             4 => 16,

@@ -1,4 +1,16 @@
 //! Pauses and further attempts after errors.
+//!
+//! [`Sources`] selects the server for each attempt of an operation. Each mirror is tried once, then
+//! the registry until its attempts are used up or its error is permanent. A mirror that has failed
+//! recently moves behind the first attempt at the registry. With the mirrors A and B, of which A
+//! was unreachable a moment ago:
+//!
+//! ```text
+//! B, registry, A, delay, registry, longer delay, registry, ...
+//! ```
+//!
+//! [`Pauses`] are shared by all operations: after a `Retry-After` header, further requests wait for
+//! that server, or fail if the pause is too long for them.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -25,7 +37,7 @@ const DELAY_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// Time during which an unreachable mirror is only used if the registry fails.
 const MIRROR_PAUSE: Duration = Duration::from_mins(1);
-/// The same for a mirror with wrong content.
+/// Replaces [`MIRROR_PAUSE`] for a mirror that has sent wrong content.
 const WRONG_MIRROR_PAUSE: Duration = Duration::from_mins(10);
 
 /// Servers that receive no requests for some time, with the reason.
@@ -218,7 +230,7 @@ impl Sources {
             return;
         }
         let name = &mirror.url.origin;
-        // Each image needs many requests.
+        // The warning is limited, because each image needs many requests that fail alike.
         if transport.reported.set(&id, MIRROR_PAUSE) {
             tracing::warn!(mirror = %name, %error, "failed to use registry mirror");
         }

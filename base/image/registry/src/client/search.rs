@@ -44,8 +44,8 @@ where
 }
 
 impl Client {
-    /// Searches a registry for repositories. Docker Hub and some others have an own search; of the rest,
-    /// all names that contain the text are returned.
+    /// Searches a registry for repositories. Docker Hub and some other registries have a search of
+    /// their own. For the rest, all names in the catalog that contain the text are returned.
     pub async fn search(
         &self,
         registry: &str,

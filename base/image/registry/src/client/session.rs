@@ -1,4 +1,16 @@
 //! Requests with authorization and redirects.
+//!
+//! A registry names its token server in a challenge. The session remembers challenges and tokens,
+//! so only the first request needs the detour. Redirect targets outside of the registry receive no
+//! credentials.
+//!
+//! ```text
+//! GET registry/v2/web/manifests/1                   401, Bearer realm="https://auth/token"
+//! GET auth/token?scope=repository:web:pull          200, a token
+//! GET registry/v2/web/manifests/1, with the token   200
+//! GET registry/v2/web/blobs/DIGEST, with the token  307, to a storage server
+//! GET storage/DIGEST, without the token             200
+//! ```
 
 use std::sync::Arc;
 
@@ -23,6 +35,13 @@ pub(crate) struct Session {
     pub(crate) tokens: Tokens,
 }
 
+/// The server that checks the credentials of the user.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CheckedBy {
+    Registry,
+    TokenServer,
+}
+
 impl Session {
     /// Sends a request and returns the response, whatever its status is. If the registry refuses
     /// the token, a new one is fetched once.
@@ -34,7 +53,7 @@ impl Session {
     ) -> Result<Response, Error> {
         if let Some(token) = registry_token(access.credentials_for(host)) {
             let response = self.follow(host, access, request, Some(&token.header)).await?;
-            return self.accept(host, access, response, true).await;
+            return self.accept(host, access, response, CheckedBy::Registry).await;
         }
         let transport = &self.transport;
         let tokens = &self.tokens;
@@ -43,8 +62,8 @@ impl Session {
             Some(known) => tokens.authorize(transport, host, access, known, None).await?,
             None => None,
         };
-        let refused = first.as_ref().map(|first| &first.header);
-        let response = self.follow(host, access, request, refused).await?;
+        let sent = first.as_ref().map(|first| &first.header);
+        let response = self.follow(host, access, request, sent).await?;
         if !is_refusal(host, &response) {
             return Ok(response);
         }
@@ -55,21 +74,24 @@ impl Session {
         let Some(challenged) = challenged else {
             return Ok(response);
         };
-        let is_basic = challenged.challenge == Challenge::Basic;
+        let checked_by = match challenged.challenge {
+            Challenge::Basic => CheckedBy::Registry,
+            Challenge::Bearer(_) => CheckedBy::TokenServer,
+        };
         tokens.remember(host, access, challenged.clone());
-        // A new token from the same server has no more rights than this one.
+        // If the refused token was new, another one from the same server would have no more rights.
         let is_final = first.as_ref().is_some_and(|first| first.is_new)
             && known.is_some_and(|known| known.is_equivalent(&challenged));
         if is_final {
-            return self.accept(host, access, response, is_basic).await;
+            return self.accept(host, access, response, checked_by).await;
         }
-        let second = tokens.authorize(transport, host, access, &challenged, refused).await?;
+        let second = tokens.authorize(transport, host, access, &challenged, sent).await?;
         let Some(second) = second else {
             return Ok(response);
         };
         response.discard().await;
         let response = self.follow(host, access, request, Some(&second.header)).await?;
-        self.accept(host, access, response, is_basic).await
+        self.accept(host, access, response, checked_by).await
     }
 
     /// The response to a request with authorization. Without a token server, status 401 means that
@@ -79,9 +101,9 @@ impl Session {
         host: &Host,
         access: &Access,
         response: Response,
-        is_direct: bool,
+        checked_by: CheckedBy,
     ) -> Result<Response, Error> {
-        if is_direct && is_refusal(host, &response) {
+        if checked_by == CheckedBy::Registry && is_refusal(host, &response) {
             return Err(access.refused_credentials(host, response).await);
         }
         Ok(response)
@@ -116,8 +138,8 @@ impl Session {
             let response = self.transport.send(&next, &rules).await;
             let name = next.url.origin.to_string();
             let response = response.map_err(|failure| access.unreachable(&name, failure))?;
-            let may_be_plain = request.is_blob && host.rules.plain_http == PlainHttp::Allowed;
-            let Some(url) = redirect(&next.method, &response, may_be_plain) else {
+            let plain_http = if request.is_blob { host.rules.plain_http } else { PlainHttp::Never };
+            let Some(url) = redirect(&next.method, &response, plain_http) else {
                 return Ok(response);
             };
             let url = url.map_err(|reason| access.invalid(host, reason))?;
@@ -137,7 +159,8 @@ impl Session {
     }
 }
 
-/// Whether the registry itself wants other credentials. They are not for redirect targets.
+/// Whether the registry itself demands other credentials. Such a demand of a redirect target is
+/// ignored.
 fn is_refusal(host: &Host, response: &Response) -> bool {
     response.status == StatusCode::UNAUTHORIZED && is_registry(host, &response.url.origin)
 }
@@ -152,7 +175,7 @@ pub(crate) fn is_registry(host: &Host, origin: &Origin) -> bool {
 pub(super) fn redirect(
     method: &Method,
     response: &Response,
-    may_be_plain: bool,
+    plain_http: PlainHttp,
 ) -> Option<Result<Url, String>> {
     let is_redirect = match response.status.as_u16() {
         307 | 308 => true,
@@ -161,14 +184,14 @@ pub(super) fn redirect(
         _other => false,
     };
     let location = response.header(LOCATION).filter(|_| is_redirect)?;
-    Some(referred(&response.url, location, may_be_plain))
+    Some(referred(&response.url, location, plain_http))
 }
 
-/// A URL in a response. A server with HTTPS must not refer to one without, unless `may_be_plain` is
-/// set.
-pub(crate) fn referred(base: &Url, location: &str, may_be_plain: bool) -> Result<Url, String> {
+/// A URL in a response. A server with HTTPS may only refer to a server without it if plain HTTP is
+/// always allowed.
+pub(crate) fn referred(base: &Url, location: &str, plain_http: PlainHttp) -> Result<Url, String> {
     let url = base.join(location).ok_or_else(|| "it refers to an invalid URL".to_owned())?;
-    if base.origin.https && !url.origin.https && !may_be_plain {
+    if base.origin.https && !url.origin.https && plain_http != PlainHttp::Allowed {
         return Err(format!("it refers to {}, which does not use HTTPS", url.origin));
     }
     Ok(url)
@@ -176,17 +199,19 @@ pub(crate) fn referred(base: &Url, location: &str, may_be_plain: bool) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::{Url, referred};
+    use super::{PlainHttp, Url, referred};
 
     #[test]
     fn references_leave_https_only_with_permission() {
         let url = |text| Url::parse(text).expect("a valid URL");
         let https = url("https://reg.example/v2/a");
         let plain = url("http://reg.example/v2/a");
-        assert!(referred(&https, "http://cdn.example/a", false).is_err());
-        assert!(referred(&https, "http://cdn.example/a", true).is_ok());
-        assert!(referred(&https, "//cdn.example/a", false).is_ok_and(|url| url.origin.https));
-        assert!(referred(&plain, "http://cdn.example/a", false).is_ok());
-        assert!(referred(&plain, "ftp://cdn.example/a", true).is_err());
+        assert!(referred(&https, "http://cdn.example/a", PlainHttp::Never).is_err());
+        assert!(referred(&https, "http://cdn.example/a", PlainHttp::Allowed).is_ok());
+        assert!(
+            referred(&https, "//cdn.example/a", PlainHttp::Never).is_ok_and(|url| url.origin.https)
+        );
+        assert!(referred(&plain, "http://cdn.example/a", PlainHttp::Never).is_ok());
+        assert!(referred(&plain, "ftp://cdn.example/a", PlainHttp::Allowed).is_err());
     }
 }

@@ -88,7 +88,8 @@ pub(crate) struct Tokens {
     /// By registry and first component of the repository: some registries have a token server for
     /// each project.
     challenges: Mutex<HashMap<(Origin, String), Challenged>>,
-    /// The inner lock is held during a request, so that it is not repeated.
+    /// The inner lock is held while a token is fetched, so that concurrent requests fetch it only
+    /// once.
     tokens: Mutex<HashMap<Key, Arc<tokio::sync::Mutex<Option<Token>>>>>,
 }
 
@@ -139,7 +140,7 @@ impl Tokens {
             return Ok(Some(Authorization { header: token.header.clone(), is_new: false }));
         }
         let exchange = Exchange { host, access, challenged, bearer, credentials };
-        let grant = exchange.token(transport, &scopes, false).await?;
+        let grant = exchange.token(transport, &scopes, TokenUse::Request).await?;
         let header = grant.header(host, access)?;
         *token = Some(Token {
             header: header.clone(),
@@ -151,7 +152,7 @@ impl Tokens {
     fn entry(&self, key: Key) -> Arc<tokio::sync::Mutex<Option<Token>>> {
         let mut tokens = self.tokens.lock();
         if tokens.len() >= ENTRIES_MAX {
-            // Other owners are requests that wait for the token.
+            // Entries with other owners stay, because requests wait for their tokens.
             tokens.retain(|_, token| Arc::strong_count(token) > 1);
         }
         tokens.entry(key).or_default().clone()
@@ -197,6 +198,14 @@ fn secret_header(value: &str) -> Option<HeaderValue> {
     Some(header)
 }
 
+/// The reason for a request to a token server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TokenUse {
+    Request,
+    /// Also requests an identity token, which replaces the password.
+    Login,
+}
+
 /// One request to a token server.
 pub(crate) struct Exchange<'a> {
     pub(crate) host: &'a Host,
@@ -207,12 +216,12 @@ pub(crate) struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// Fetches a token. `is_login` also asks for an identity token.
+    /// Fetches a token.
     pub(crate) async fn token(
         &self,
         transport: &Arc<Transport>,
         scopes: &[String],
-        is_login: bool,
+        token_use: TokenUse,
     ) -> Result<Grant, Error> {
         let host = self.host;
         let access = self.access;
@@ -223,7 +232,7 @@ impl Exchange<'_> {
         } else {
             host.rules.for_referred(self.challenged.zone)
         };
-        let request = self.request(realm, scopes, is_login);
+        let request = self.request(realm, scopes, token_use);
         let response = transport.send(&request, &rules).await;
         let name = format!("{} (token server {})", host.url.origin, request.url.origin);
         let response = response.map_err(|failure| access.unreachable(&name, failure))?;
@@ -254,7 +263,7 @@ impl Exchange<'_> {
         })
     }
 
-    fn request(&self, realm: Url, scopes: &[String], is_login: bool) -> Request {
+    fn request(&self, realm: Url, scopes: &[String], token_use: TokenUse) -> Request {
         let mut parameters = Vec::new();
         parameters.extend(self.bearer.service.as_deref().map(|service| ("service", service)));
         parameters.push(("client_id", CLIENT_ID));
@@ -274,7 +283,7 @@ impl Exchange<'_> {
         if let Some(credentials) = self.credentials {
             parameters.push(("account", credentials.username()));
         }
-        if is_login {
+        if token_use == TokenUse::Login {
             parameters.push(("offline_token", "true"));
         }
         let mut request = Request::new(Method::GET, realm.with_query(&encode_query(&parameters)));
@@ -314,8 +323,8 @@ pub(crate) struct Grant {
 
 impl Grant {
     pub(crate) fn header(&self, host: &Host, access: &Access) -> Result<HeaderValue, Error> {
-        let tokens = [&self.token, &self.access_token].into_iter().flatten();
-        let token = tokens.into_iter().find(|token| !token.is_empty());
+        let mut tokens = [&self.token, &self.access_token].into_iter().flatten();
+        let token = tokens.find(|token| !token.is_empty());
         let header = token.and_then(|token| secret_header(&format!("Bearer {token}")));
         let missing = || access.invalid(host, "the token server sent no token".to_owned());
         header.ok_or_else(missing)

@@ -70,7 +70,8 @@ pub(crate) struct Request {
     pub(crate) url: Url,
     pub(crate) headers: HeaderMap,
     pub(crate) content: Content,
-    /// Whether this only asks for the reason of a refusal, also during a pause.
+    /// Whether the request only fetches the reason of a refusal, and is therefore also sent during
+    /// a pause.
     pub(crate) explains: bool,
     /// Whether this downloads a blob. Caches may first get it themselves.
     pub(crate) is_blob: bool,
@@ -107,6 +108,20 @@ struct Connection {
     is_forwarded: bool,
     proxy_authorization: Option<HeaderValue>,
     idle_since: Instant,
+}
+
+/// The failure of a request on one connection.
+enum SendError {
+    /// The connection failed before a response. On a reused one, the request is sent again.
+    Closed(Failure),
+    Other(Failure),
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Self {
+        let (SendError::Closed(failure) | SendError::Other(failure)) = error;
+        failure
+    }
 }
 
 pub(crate) struct Transport {
@@ -158,17 +173,17 @@ impl Transport {
         if let Some(connection) = self.reuse(&key).await {
             let response = self.send_on(connection, &key, request).await;
             // Servers close idle connections at any time, also while a request arrives.
-            if !matches!(response, Err((_, true))) {
-                return response.map_err(|(failure, _)| failure);
+            if !matches!(response, Err(SendError::Closed(_))) {
+                return response.map_err(Failure::from);
             }
         }
         let connection = timeout(rules.timeout, self.connect(origin, rules))
             .await
             .map_err(|_| Failure::temporary("connection timed out"))??;
         let response = self.send_on(connection, &key, request).await;
-        response.map_err(|(failure, _)| {
+        response.map_err(|error| {
             self.connector.forget_plain(origin);
-            failure
+            error.into()
         })
     }
 
@@ -196,19 +211,20 @@ impl Transport {
         })
     }
 
-    /// The error has a flag: whether the connection closed before a response.
+    /// Sends a request on this connection, which returns to the pool after a complete response.
     async fn send_on(
         self: &Arc<Self>,
         mut connection: Connection,
         key: &PoolKey,
         request: &Request,
-    ) -> Result<Response, (Failure, bool)> {
+    ) -> Result<Response, SendError> {
         let message = self
             .message(&connection, request)
-            .map_err(|e| (Failure::permanent(e.to_string()), false))?;
+            .map_err(|e| SendError::Other(Failure::permanent(e.to_string())))?;
         let response = connection.sender.send_request(message);
         let mut limits = self.timeouts;
-        // Caches have a blob of which they have sent a part.
+        // Only the first request for a blob gets more time: a cache that has sent a part has the
+        // whole blob.
         let is_first = request.is_blob && !request.headers.contains_key(RANGE);
         if is_first {
             limits.response = limits.blob;
@@ -217,8 +233,8 @@ impl Transport {
             .content
             .watch(response, &limits)
             .await
-            .map_err(|()| (Failure::temporary("no response"), false))?;
-        let (head, body) = response.map_err(|e| (e.into(), true))?.into_parts();
+            .map_err(|()| SendError::Other(Failure::temporary("no response")))?;
+        let (head, body) = response.map_err(|e| SendError::Closed(e.into()))?.into_parts();
         if let Some(pause) = retry_after(head.status, &head.headers) {
             self.pauses.set(&key.origin, pause);
             let reason = "the rate limit is exceeded";
@@ -305,7 +321,7 @@ pub(crate) struct Response {
     /// The zone of the server that sent it.
     pub(crate) zone: Zone,
     body: Incoming,
-    /// Time limit for the first bytes, if it is another one.
+    /// Time limit for the first bytes, if it differs from `idle_timeout`.
     first_timeout: Option<Duration>,
     idle_timeout: Duration,
     /// The connection, until the content is complete.

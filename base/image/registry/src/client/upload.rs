@@ -1,4 +1,13 @@
 //! Uploads of blobs and manifests.
+//!
+//! A blob is only sent if the repository lacks it and cannot mount it from another one. After a
+//! temporary error, the whole sequence starts again:
+//!
+//! ```text
+//! HEAD blobs/DIGEST                         200: present, done
+//! POST blobs/uploads/?mount=DIGEST&from=R   201: mounted, done; 202: an upload at Location
+//! PUT  LOCATION?digest=DIGEST, the content  201: sent
+//! ```
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +23,7 @@ use types::image::Reference;
 use super::Client;
 use super::access::Access;
 use super::body::{Content, FileContent};
-use super::connect::Zone;
+use super::connect::{PlainHttp, Zone};
 use super::failure::Failure;
 use super::hosts::{Host, Purpose};
 use super::session::{is_registry, referred};
@@ -281,7 +290,7 @@ fn upload_url(session: &Response, digest: Digest) -> Result<Url, String> {
     let location =
         session.header(LOCATION).ok_or_else(|| "it did not say where to upload".to_owned())?;
     let digest = encode_query(&[("digest", &digest.to_string())]);
-    Ok(referred(&session.url, location, false)?.with_query(&digest))
+    Ok(referred(&session.url, location, PlainHttp::Never)?.with_query(&digest))
 }
 
 async fn check_file(content: &FileContent) -> Result<(), Error> {

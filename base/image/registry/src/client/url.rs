@@ -3,6 +3,9 @@
 use std::fmt;
 use std::net::IpAddr;
 
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
 /// Scheme, host and port. Credentials never leave the origin for which they are meant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
@@ -43,7 +46,7 @@ impl Origin {
 
     /// The same server without TLS: on port 80 instead of 443, otherwise on the same port.
     pub(crate) fn without_tls(&self) -> Self {
-        let port = if self.port == default_port(true) { default_port(false) } else { self.port };
+        let port = if self.port == HTTPS_PORT { HTTP_PORT } else { self.port };
         Self { https: false, port, ..self.clone() }
     }
 
@@ -67,7 +70,7 @@ impl fmt::Display for Origin {
 }
 
 fn default_port(https: bool) -> u16 {
-    if https { 443 } else { 80 }
+    if https { HTTPS_PORT } else { HTTP_PORT }
 }
 
 /// An absolute URL.
@@ -109,7 +112,7 @@ impl Url {
             let mut url = Self::parse(location)?;
             let own = &self.origin;
             let other = &url.origin;
-            let is_own_port = [own.port, default_port(false)].contains(&other.port);
+            let is_own_port = [own.port, HTTP_PORT].contains(&other.port);
             if own.https && !other.https && own.host == other.host && is_own_port {
                 url.origin = own.clone();
             }

@@ -44,6 +44,7 @@ impl<'a> Helper<'a> {
     pub(super) fn get(&self, key: &str) -> Result<Option<Credentials>, ConfigError> {
         let output = match self.run("get", key)? {
             Ok(output) => output,
+            // The protocol of helpers has no other sign for a missing entry than this text.
             Err(reason) if reason.contains("credentials not found") => return Ok(None),
             Err(reason) => return Err(self.error(reason)),
         };

@@ -79,9 +79,7 @@ impl RootCa {
             Err(refuse("failed to encode its name".to_owned()))
         }
     }
-}
 
-impl RootCa {
     /// Creates a request for cross-signing this root CA by another one.
     pub fn request_pem(&self) -> Result<String, Error> {
         let root =

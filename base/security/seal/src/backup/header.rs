@@ -89,6 +89,7 @@ impl Header {
         if !bytes.starts_with(MAGIC) {
             return Err(Error::NotBackup);
         }
+        // The format version follows the 8 bytes of the magic.
         if let Some(found) = bytes.get(8).copied().filter(|found| *found > FORMAT) {
             let known = FORMAT;
             return Err(Error::NewerFormat { found, known });

@@ -84,8 +84,8 @@ impl ImagePuller {
         let Some(keys) = self.keys_for(name).await else {
             return Ok(());
         };
-        // Nothing can be searched for a missing image or a name without a registry. Later steps
-        // report the first, and `check_trust` checks the second.
+        // No signature can be searched for a missing image or a name without a registry. Other
+        // steps report the missing image, and check the image without a registry.
         let (Ok(id), Ok(image)) = (self.shared.images.resolve(name), name.parse()) else {
             return Ok(());
         };

@@ -111,7 +111,7 @@ impl HostsFile {
 impl HostSettings {
     pub(super) fn can(&self, capability: &str) -> bool {
         let capabilities = self.capabilities.as_ref();
-        capabilities.is_none_or(|list| list.iter().any(|one| one == capability))
+        capabilities.is_none_or(|list| list.iter().any(|listed| listed == capability))
     }
 
     pub(super) fn headers(&self) -> Result<HeaderMap, String> {
@@ -136,7 +136,7 @@ impl HostSettings {
         };
         let timeout = types::duration::parse(text)
             .map_err(|reason| format!("invalid dial_timeout `{text}`: {reason}"))?;
-        // In containerd, connections have no limit then.
+        // Zero selects the default here, whereas containerd takes it for no limit.
         Ok(Some(timeout).filter(|timeout| !timeout.is_zero()))
     }
 }

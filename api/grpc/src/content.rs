@@ -13,110 +13,82 @@ pub(crate) async fn get_seal_key(
     Ok(wire::GetSealKeyResponse { seal_key })
 }
 
-pub(crate) async fn create_secret(
-    api: &ControlApi,
-    request: wire::CreateSecretRequest,
-) -> Result<wire::CreateSecretResponse, Error> {
-    let spec = object("spec", request.spec)?;
-    let secret = api.create_secret(spec, request.sealed).await?;
-    let secret = Some((&*secret).into());
-    Ok(wire::CreateSecretResponse { secret })
-}
+/// Defines the RPCs of one kind of content. Each calls the method of [`ControlApi`] with its name.
+/// `fields` names the fields of the messages for one object, for a list, and for the content.
+macro_rules! content_rpcs {
+    (
+        fields: $one:ident, $all:ident, $data:ident;
+        $create:ident($create_request:ident) -> $create_response:ident;
+        $list:ident($list_request:ident) -> $list_response:ident;
+        $get:ident($get_request:ident) -> $get_response:ident;
+        $update:ident($update_request:ident) -> $update_response:ident;
+        $remove:ident($remove_request:ident) -> $remove_response:ident;
+    ) => {
+        pub(crate) async fn $create(
+            api: &ControlApi,
+            request: wire::$create_request,
+        ) -> Result<wire::$create_response, Error> {
+            let content = api.$create(object("spec", request.spec)?, request.$data).await?;
+            Ok(wire::$create_response { $one: Some((&*content).into()) })
+        }
 
-pub(crate) async fn list_secrets(
-    api: &ControlApi,
-    request: wire::ListSecretsRequest,
-) -> Result<wire::ListSecretsResponse, Error> {
-    let secrets = api.list_secrets(&filters(request.filters))?;
-    Ok(wire::ListSecretsResponse {
-        secrets: secrets.iter().map(|secret| (&**secret).into()).collect(),
-    })
-}
+        pub(crate) async fn $list(
+            api: &ControlApi,
+            request: wire::$list_request,
+        ) -> Result<wire::$list_response, Error> {
+            let contents = api.$list(&filters(request.filters))?;
+            let $all = contents.iter().map(|content| (&**content).into()).collect();
+            Ok(wire::$list_response { $all })
+        }
 
-pub(crate) async fn get_secret(
-    api: &ControlApi,
-    request: wire::GetSecretRequest,
-) -> Result<wire::GetSecretResponse, Error> {
-    let secret = Some((&*api.get_secret(&request.key)?).into());
-    Ok(wire::GetSecretResponse { secret })
-}
+        pub(crate) async fn $get(
+            api: &ControlApi,
+            request: wire::$get_request,
+        ) -> Result<wire::$get_response, Error> {
+            Ok(wire::$get_response { $one: Some((&*api.$get(&request.key)?).into()) })
+        }
 
-pub(crate) async fn update_secret(
-    api: &ControlApi,
-    request: wire::UpdateSecretRequest,
-) -> Result<wire::UpdateSecretResponse, Error> {
-    let update = UpdateContent {
-        id: parse("id", &request.id)?,
-        version: version(request.version),
-        spec: object("spec", request.spec)?,
-        data: request.sealed,
-        services: request.services.map(|selection| selection.keys),
+        pub(crate) async fn $update(
+            api: &ControlApi,
+            request: wire::$update_request,
+        ) -> Result<wire::$update_response, Error> {
+            let update = UpdateContent {
+                id: parse("id", &request.id)?,
+                version: version(request.version),
+                spec: object("spec", request.spec)?,
+                data: request.$data,
+                services: request.services.map(|selection| selection.keys),
+            };
+            let changed = api.$update(update).await?;
+            Ok(wire::$update_response {
+                $one: Some((&*changed.content).into()),
+                services: changed.services.iter().map(|service| (&**service).into()).collect(),
+            })
+        }
+
+        pub(crate) async fn $remove(
+            api: &ControlApi,
+            request: wire::$remove_request,
+        ) -> Result<wire::$remove_response, Error> {
+            Ok(wire::$remove_response { id: api.$remove(&request.key).await? })
+        }
     };
-    let changed = api.update_secret(update).await?;
-    Ok(wire::UpdateSecretResponse {
-        secret: Some((&*changed.content).into()),
-        services: changed.services.iter().map(|service| (&**service).into()).collect(),
-    })
 }
 
-pub(crate) async fn remove_secret(
-    api: &ControlApi,
-    request: wire::RemoveSecretRequest,
-) -> Result<wire::RemoveSecretResponse, Error> {
-    let id = api.remove_secret(&request.key).await?;
-    Ok(wire::RemoveSecretResponse { id })
+content_rpcs! {
+    fields: secret, secrets, sealed;
+    create_secret(CreateSecretRequest) -> CreateSecretResponse;
+    list_secrets(ListSecretsRequest) -> ListSecretsResponse;
+    get_secret(GetSecretRequest) -> GetSecretResponse;
+    update_secret(UpdateSecretRequest) -> UpdateSecretResponse;
+    remove_secret(RemoveSecretRequest) -> RemoveSecretResponse;
 }
 
-pub(crate) async fn create_config(
-    api: &ControlApi,
-    request: wire::CreateConfigRequest,
-) -> Result<wire::CreateConfigResponse, Error> {
-    let spec = object("spec", request.spec)?;
-    let config = api.create_config(spec, request.data).await?;
-    let config = Some((&*config).into());
-    Ok(wire::CreateConfigResponse { config })
-}
-
-pub(crate) async fn list_configs(
-    api: &ControlApi,
-    request: wire::ListConfigsRequest,
-) -> Result<wire::ListConfigsResponse, Error> {
-    let configs = api.list_configs(&filters(request.filters))?;
-    Ok(wire::ListConfigsResponse {
-        configs: configs.iter().map(|config| (&**config).into()).collect(),
-    })
-}
-
-pub(crate) async fn get_config(
-    api: &ControlApi,
-    request: wire::GetConfigRequest,
-) -> Result<wire::GetConfigResponse, Error> {
-    let config = Some((&*api.get_config(&request.key)?).into());
-    Ok(wire::GetConfigResponse { config })
-}
-
-pub(crate) async fn update_config(
-    api: &ControlApi,
-    request: wire::UpdateConfigRequest,
-) -> Result<wire::UpdateConfigResponse, Error> {
-    let update = UpdateContent {
-        id: parse("id", &request.id)?,
-        version: version(request.version),
-        spec: object("spec", request.spec)?,
-        data: request.data,
-        services: request.services.map(|selection| selection.keys),
-    };
-    let changed = api.update_config(update).await?;
-    Ok(wire::UpdateConfigResponse {
-        config: Some((&*changed.content).into()),
-        services: changed.services.iter().map(|service| (&**service).into()).collect(),
-    })
-}
-
-pub(crate) async fn remove_config(
-    api: &ControlApi,
-    request: wire::RemoveConfigRequest,
-) -> Result<wire::RemoveConfigResponse, Error> {
-    let id = api.remove_config(&request.key).await?;
-    Ok(wire::RemoveConfigResponse { id })
+content_rpcs! {
+    fields: config, configs, data;
+    create_config(CreateConfigRequest) -> CreateConfigResponse;
+    list_configs(ListConfigsRequest) -> ListConfigsResponse;
+    get_config(GetConfigRequest) -> GetConfigResponse;
+    update_config(UpdateConfigRequest) -> UpdateConfigResponse;
+    remove_config(RemoveConfigRequest) -> RemoveConfigResponse;
 }

@@ -23,8 +23,7 @@ where
 
 /// Parses an ID or another value with a text form.
 pub(crate) fn parse<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, Error> {
-    let parsed = text.parse();
-    parsed.map_err(|error| Invalid::new(field, error).into())
+    text.parse().map_err(|error| Invalid::new(field, error).into())
 }
 
 /// Converts the number of an enum, for example of a role.

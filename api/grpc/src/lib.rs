@@ -65,7 +65,7 @@ async fn catch_up(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirme
     if metadata.contains_key(proto::STALE_KEY) { None } else { api.catch_up().await.err() }
 }
 
-/// Tells the caller the age of a state that no quorum has confirmed.
+/// Builds the response. If no quorum has confirmed the state, the metadata contains its age.
 fn respond<T>(
     result: Result<T, Status>,
     unconfirmed: Option<Unconfirmed>,
@@ -73,7 +73,7 @@ fn respond<T>(
     let mut response = result.map(Response::new);
     let metadata = match &mut response {
         Ok(response) => Some(response.metadata_mut()),
-        // The object can be newer than the state.
+        // An object that was not found can be newer than the unconfirmed state.
         Err(status) => (status.code() == Code::NotFound).then(|| status.metadata_mut()),
     };
     if let Some((metadata, Unconfirmed { age })) = metadata.zip(unconfirmed) {

@@ -62,8 +62,7 @@ pub(crate) async fn connect(
 ) -> Result<wire::ConnectNetworkResponse, Error> {
     let address = |text: &String| {
         let problem = || format!("{text:?} is not a valid IP address");
-        let parsed = text.parse();
-        parsed.map_err(|_| Error::from(Invalid::new("IPAddress", problem())))
+        text.parse().map_err(|_| Error::from(Invalid::new("IPAddress", problem())))
     };
     let addresses = request.addresses.iter().map(address);
     let options = ConnectOptions {

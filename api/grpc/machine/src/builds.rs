@@ -1,4 +1,19 @@
 //! Service for image builds.
+//!
+//! A build is one RPC with a stream in each direction. After the client has described the build, the
+//! roles are reversed: the node requests what it needs, one thing at a time, and the client answers.
+//! Progress and the data of SSH agents can pass at any time.
+//!
+//! ```text
+//! client                      node
+//! Start                  ->
+//!                        <-   List        the files of a context
+//! Listing ...            ->
+//!                        <-   Read        some of these files
+//! Content ...            ->
+//!                        <-   Step, Output ...
+//!                        <-   Built or Failure
+//! ```
 
 mod agents;
 mod client;
@@ -18,12 +33,13 @@ use proto::containers::exec_response::Response as ShellEvent;
 use proto::containers::{ExecRequest, ExecResponse};
 use proto::rpc::{Responses, Streaming};
 use tokio::sync::mpsc;
-use tokio_util::task::TaskTracker;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 use worker_api::MachineApi;
 use worker_api::builds::{Builder, Error, KeptCache};
 
-use crate::streams::{exec, respond};
+use crate::responder::Responder;
+use crate::service::{Reply, service};
+use crate::streams::{RESPONSES_MAX, exec};
 use crate::{ExitCode, TasksOnly, status};
 use client::RemoteClient;
 use delivery::Delivery;
@@ -34,115 +50,121 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// Builds images for users of this machine, and for those that a manager has permitted.
 #[derive(Clone)]
-pub struct BuildsService {
+pub struct BuildsService(State);
+
+#[derive(Clone)]
+struct State {
     api: MachineApi,
     shells: Shells,
-    builds: TaskTracker,
+    responder: Responder,
 }
 
 impl BuildsService {
     #[must_use]
     pub fn new(api: MachineApi) -> Self {
-        Self { api, shells: Shells::default(), builds: TaskTracker::new() }
+        let responder = Responder::new("build", RESPONSES_MAX);
+        Self(State { api, shells: Shells::default(), responder })
     }
+}
 
+impl State {
     fn builder(&self) -> Result<Builder, Status> {
         self.api.builds.builder().cloned().map_err(status::of)
     }
 }
 
-#[boxed::future]
-impl Builds for BuildsService {
-    async fn build(
-        &self,
-        request: Request<Streaming<wire::BuildRequest>>,
-    ) -> Result<Response<Responses<wire::BuildResponse>>, Status> {
-        let builder = self.builder()?;
-        let is_local = request.extensions().get::<TasksOnly>().is_none();
-        let mut requests = request.into_inner();
-        let first = requests.message().await?.and_then(|message| message.request);
-        let Some(Part::Start(start)) = first else {
-            let problem = "the first message must describe the build";
-            return Err(Status::invalid_argument(problem));
+service! {
+    impl Builds for BuildsService;
+    messages {
+        read_step(wire::ReadStepRequest) -> Responses<wire::ReadStepResponse>;
+        get_usage(wire::GetUsageRequest) -> wire::GetUsageResponse;
+        prune(wire::PruneRequest) -> wire::PruneResponse;
+    }
+    requests with metadata {
+        build(Streaming<wire::BuildRequest>) -> Responses<wire::BuildResponse>;
+        shell(Streaming<ExecRequest>) -> Responses<ExecResponse>;
+    }
+}
+
+async fn build(
+    state: &State,
+    request: Request<Streaming<wire::BuildRequest>>,
+) -> Reply<Responses<wire::BuildResponse>> {
+    let builder = state.builder()?;
+    let is_local = request.extensions().get::<TasksOnly>().is_none();
+    let mut requests = request.into_inner();
+    let first = requests.message().await?.and_then(|message| message.request);
+    let Some(Part::Start(start)) = first else {
+        let problem = "the first message must describe the build";
+        return Err(Status::invalid_argument(problem));
+    };
+    if start.allows_insecure && !is_local {
+        let problem = "security.insecure is only allowed on the socket of the node that builds";
+        return Err(Status::permission_denied(problem));
+    }
+    let delivery = Delivery::new(builder, state.api.images.clone(), &start)
+        .map_err(Status::invalid_argument)?;
+    let shells = state.shells.clone();
+    Ok(state.responder.respond(|responses| async move {
+        let client = RemoteClient::new(responses, &start, shells);
+        let built = tokio::select! {
+            built = Box::pin(delivery.run(&client)) => built,
+            reason = client.receive(requests) => Err(Error::Client(reason)),
         };
-        if start.allows_insecure && !is_local {
-            let problem = "security.insecure is only allowed on the socket of the node that builds";
-            return Err(Status::permission_denied(problem));
-        }
-        let delivery = Delivery::new(builder, self.api.images.clone(), &start)
-            .map_err(Status::invalid_argument)?;
-        let shells = self.shells.clone();
-        Ok(Response::new(respond(&self.builds, |responses| async move {
-            let client = RemoteClient::new(responses, &start, shells);
-            let built = tokio::select! {
-                built = Box::pin(delivery.run(&client)) => built,
-                reason = client.receive(requests) => Err(Error::Client(reason)),
-            };
-            let response = Some(match built {
-                Ok(built) => Event::Built(convert::built(&built)),
-                Err(error) => Event::Failure(convert::failure(&error)),
-            });
-            Ok(Some(wire::BuildResponse { response }))
-        })))
-    }
+        let response = Some(match built {
+            Ok(built) => Event::Built(convert::built(&built)),
+            Err(error) => Event::Failure(convert::failure(&error)),
+        });
+        Ok(Some(wire::BuildResponse { response }))
+    }))
+}
 
-    async fn shell(
-        &self,
-        request: Request<Streaming<ExecRequest>>,
-    ) -> Result<Response<Responses<ExecResponse>>, Status> {
-        let key = request.metadata().get(SHELL_KEY).and_then(|value| value.to_str().ok());
-        let shell = key.and_then(|key| self.shells.take(key));
-        let (process, used) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
-        Ok(Response::new(respond(&self.builds, |responses| async move {
-            let code = ExitCode::default();
-            let result = exec::connect(process, request.into_inner(), &responses, &code).await;
-            drop(used);
-            Ok(Some(exec::response(ShellEvent::Result(result?))))
-        })))
-    }
+async fn shell(
+    state: &State,
+    request: Request<Streaming<ExecRequest>>,
+) -> Reply<Responses<ExecResponse>> {
+    let key = request.metadata().get(SHELL_KEY).and_then(|value| value.to_str().ok());
+    let shell = key.and_then(|key| state.shells.take(key));
+    let (process, used) = shell.ok_or_else(|| Status::not_found("the build has no shell"))?;
+    Ok(state.responder.respond(|responses| async move {
+        let code = ExitCode::default();
+        let result = exec::connect(process, request.into_inner(), &responses, &code).await;
+        drop(used);
+        Ok(Some(exec::response(ShellEvent::Result(result?))))
+    }))
+}
 
-    async fn read_step(
-        &self,
-        request: Request<wire::ReadStepRequest>,
-    ) -> Result<Response<Responses<wire::ReadStepResponse>>, Status> {
-        let builder = self.builder()?;
-        let key = request
-            .get_ref()
-            .key
-            .parse()
-            .map_err(|_| Status::invalid_argument("the key is not a digest"))?;
-        Ok(Response::new(respond(&self.builds, |responses| async move {
-            let message = |data| wire::ReadStepResponse { data };
-            let sent = send_written(responses, message, move |out| builder.write_step(key, out));
-            sent.await.map_err(|error| internal(&error))?;
-            Ok(None)
-        })))
-    }
+async fn read_step(
+    state: &State,
+    request: wire::ReadStepRequest,
+) -> Reply<Responses<wire::ReadStepResponse>> {
+    let builder = state.builder()?;
+    let key =
+        request.key.parse().map_err(|_| Status::invalid_argument("the key is not a digest"))?;
+    Ok(state.responder.respond(|responses| async move {
+        let message = |data| wire::ReadStepResponse { data };
+        let sent = send_written(responses, message, move |out| builder.write_step(key, out));
+        sent.await.map_err(|error| internal(&error))?;
+        Ok(None)
+    }))
+}
 
-    async fn get_usage(
-        &self,
-        _: Request<wire::GetUsageRequest>,
-    ) -> Result<Response<wire::GetUsageResponse>, Status> {
-        let usage = self.api.builds.usage().await;
-        Ok(Response::new(wire::GetUsageResponse {
-            entries: usage.entries as u64,
-            bytes: usage.bytes,
-            keeps_parts: true,
-        }))
-    }
+async fn get_usage(state: &State, _: wire::GetUsageRequest) -> Reply<wire::GetUsageResponse> {
+    let usage = state.api.builds.usage().await;
+    Ok(wire::GetUsageResponse {
+        entries: usage.entries as u64,
+        bytes: usage.bytes,
+        keeps_parts: true,
+    })
+}
 
-    async fn prune(
-        &self,
-        request: Request<wire::PruneRequest>,
-    ) -> Result<Response<wire::PruneResponse>, Status> {
-        let request = request.into_inner();
-        let kept = KeptCache {
-            used_since: request.kept_since.map(types::Timestamp),
-            bytes: request.kept_bytes,
-        };
-        let reclaimed_bytes = self.api.builds.prune(kept).await.map_err(status::of)?;
-        Ok(Response::new(wire::PruneResponse { reclaimed_bytes }))
-    }
+async fn prune(state: &State, request: wire::PruneRequest) -> Reply<wire::PruneResponse> {
+    let kept = KeptCache {
+        used_since: request.kept_since.map(types::Timestamp),
+        bytes: request.kept_bytes,
+    };
+    let reclaimed_bytes = state.api.builds.prune(kept).await.map_err(status::of)?;
+    Ok(wire::PruneResponse { reclaimed_bytes })
 }
 
 fn internal(error: &Error) -> Status {
@@ -164,7 +186,7 @@ async fn send_written<T: Send + 'static>(
     sending.await
 }
 
-/// Writes to a function that returns whether the client is still there.
+/// Passes written bytes to a function, which returns whether the client is still connected.
 struct Messages<F>(F);
 
 impl<F: Fn(Vec<u8>) -> bool> Write for Messages<F> {

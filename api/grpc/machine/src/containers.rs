@@ -14,8 +14,9 @@ use tonic::{Request, Response, Status};
 use types::container_spec::Signal;
 use worker_api::containers::{Containers, StatisticsQuery, StopOptions, Usage, WaitCondition};
 
+use crate::service::{Reply, service};
 use crate::status;
-use crate::streams::{ExitCode, Streams, respond};
+use crate::streams::{ExitCode, Streams};
 
 /// Marks requests of clients that may not control this machine: containers without a service do not exist
 /// for them.
@@ -24,197 +25,190 @@ pub struct TasksOnly;
 
 /// Serves the containers of this node.
 #[derive(Clone)]
-pub struct ContainersService {
-    api: Containers,
-    streams: Streams,
-}
+pub struct ContainersService(Streams);
 
 impl ContainersService {
     #[must_use]
     pub fn new(api: Containers) -> Self {
-        Self { streams: Streams::new(api.clone()), api }
+        Self(Streams::new(api))
     }
 }
 
 /// The container that a request selects.
 pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
-    let key = request.metadata().get(CONTAINER_KEY);
-    let key = key.and_then(|key| key.to_str().ok());
+    let key = request.metadata().get(CONTAINER_KEY).and_then(|key| key.to_str().ok());
     let missing =
         || Status::invalid_argument(format!("the header {CONTAINER_KEY} must select a container"));
     key.map(str::to_owned).ok_or_else(missing)
 }
 
-#[boxed::future]
-impl Rpc for ContainersService {
-    async fn exec(
-        &self,
-        request: Request<Streaming<wire::ExecRequest>>,
-    ) -> Result<Response<Responses<wire::ExecResponse>>, Status> {
-        let key = key(&request)?;
-        let exit_code = ExitCode::of(&request);
-        let requests = request.into_inner();
-        self.streams.execute(&key, requests, exit_code).await
+service! {
+    impl Rpc for ContainersService;
+    requests with metadata {
+        exec(Streaming<wire::ExecRequest>) -> Responses<wire::ExecResponse>;
+        attach(Streaming<wire::ExecRequest>) -> Responses<wire::ExecResponse>;
+        forward(Streaming<wire::ForwardRequest>) -> Responses<wire::ForwardResponse>;
+        get_file(wire::GetFileRequest) -> wire::GetFileResponse;
+        read_files(wire::ReadFilesRequest) -> Responses<wire::ReadFilesResponse>;
+        write_files(Streaming<wire::WriteFilesRequest>) -> wire::WriteFilesResponse;
+        list_changes(wire::ListChangesRequest) -> Responses<wire::ListChangesResponse>;
+        watch_statistics(wire::WatchStatisticsRequest) -> Responses<wire::WatchStatisticsResponse>;
+        list_processes(wire::ListProcessesRequest) -> wire::ListProcessesResponse;
+        inspect(wire::InspectRequest) -> wire::InspectResponse;
+        read_logs(wire::ReadLogsRequest) -> Responses<wire::ReadLogsResponse>;
+        wait(wire::WaitRequest) -> wire::WaitResponse;
+        stop(wire::StopRequest) -> wire::StopResponse;
+        kill(wire::KillRequest) -> wire::KillResponse;
     }
+}
 
-    async fn attach(
-        &self,
-        request: Request<Streaming<wire::ExecRequest>>,
-    ) -> Result<Response<Responses<wire::ExecResponse>>, Status> {
-        let key = key(&request)?;
-        let exit_code = ExitCode::of(&request);
-        let responses = self.streams.attach_client(&key, request.into_inner(), exit_code).await;
-        responses.map(Response::new)
-    }
+async fn exec(
+    streams: &Streams,
+    request: Request<Streaming<wire::ExecRequest>>,
+) -> Reply<Response<Responses<wire::ExecResponse>>> {
+    let key = key(&request)?;
+    let exit_code = ExitCode::of(&request);
+    streams.execute(&key, request.into_inner(), exit_code).await
+}
 
-    async fn forward(
-        &self,
-        request: Request<Streaming<wire::ForwardRequest>>,
-    ) -> Result<Response<Responses<wire::ForwardResponse>>, Status> {
-        let key = key(&request)?;
-        let responses = self.streams.connect_to_port(&key, request.into_inner()).await;
-        responses.map(Response::new)
-    }
+async fn attach(
+    streams: &Streams,
+    request: Request<Streaming<wire::ExecRequest>>,
+) -> Reply<Responses<wire::ExecResponse>> {
+    let key = key(&request)?;
+    let exit_code = ExitCode::of(&request);
+    streams.attach_client(&key, request.into_inner(), exit_code).await
+}
 
-    async fn get_file(
-        &self,
-        request: Request<wire::GetFileRequest>,
-    ) -> Result<Response<wire::GetFileResponse>, Status> {
-        let key = key(&request)?;
-        let file = self.streams.describe_file(&key, request.into_inner().path).await;
-        file.map(Response::new)
-    }
+async fn forward(
+    streams: &Streams,
+    request: Request<Streaming<wire::ForwardRequest>>,
+) -> Reply<Responses<wire::ForwardResponse>> {
+    let key = key(&request)?;
+    streams.connect_to_port(&key, request.into_inner()).await
+}
 
-    async fn read_files(
-        &self,
-        request: Request<wire::ReadFilesRequest>,
-    ) -> Result<Response<Responses<wire::ReadFilesResponse>>, Status> {
-        let key = key(&request)?;
-        let responses = self.streams.send_files(key, request.into_inner()).await;
-        responses.map(Response::new)
-    }
+async fn get_file(
+    streams: &Streams,
+    request: Request<wire::GetFileRequest>,
+) -> Reply<wire::GetFileResponse> {
+    let key = key(&request)?;
+    streams.describe_file(&key, request.into_inner().path).await
+}
 
-    async fn write_files(
-        &self,
-        request: Request<Streaming<wire::WriteFilesRequest>>,
-    ) -> Result<Response<wire::WriteFilesResponse>, Status> {
-        let key = key(&request)?;
-        let written = self.streams.receive_files(&key, request.into_inner()).await;
-        written.map(Response::new)
-    }
+async fn read_files(
+    streams: &Streams,
+    request: Request<wire::ReadFilesRequest>,
+) -> Reply<Responses<wire::ReadFilesResponse>> {
+    let key = key(&request)?;
+    streams.send_files(key, request.into_inner()).await
+}
 
-    async fn list_changes(
-        &self,
-        request: Request<wire::ListChangesRequest>,
-    ) -> Result<Response<Responses<wire::ListChangesResponse>>, Status> {
-        let responses = self.streams.send_changes(&key(&request)?).await;
-        responses.map(Response::new)
-    }
+async fn write_files(
+    streams: &Streams,
+    request: Request<Streaming<wire::WriteFilesRequest>>,
+) -> Reply<wire::WriteFilesResponse> {
+    let key = key(&request)?;
+    streams.receive_files(&key, request.into_inner()).await
+}
 
-    async fn watch_statistics(
-        &self,
-        request: Request<wire::WatchStatisticsRequest>,
-    ) -> Result<Response<Responses<wire::WatchStatisticsResponse>>, Status> {
-        let selected = key(&request).ok();
-        let tasks_only = request.extensions().get::<TasksOnly>().is_some();
-        let request = request.into_inner();
-        let query = StatisticsQuery {
-            keys: request.containers.into_iter().chain(selected).collect(),
-            interval: Duration::from_nanos(request.interval),
-            tasks_only,
-        };
-        let first = self.api.measure_first(&query).await.map_err(status::of)?;
-        let api = self.api.clone();
-        Ok(Response::new(respond(&self.streams.connections, |responses| async move {
-            if query.interval.is_zero() {
-                return Ok(Some(statistics(first, api.routed_requests(&query).await)));
-            }
-            let mut ticks = interval(query.period());
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            loop {
-                ticks.tick().await;
-                let latest = api.measure(&query).await.map_err(status::of)?;
-                let latest = statistics(latest, api.routed_requests(&query).await);
-                // Without a client, this task ends.
-                drop(responses.send(Ok(latest)).await);
-            }
-        })))
-    }
+async fn list_changes(
+    streams: &Streams,
+    request: Request<wire::ListChangesRequest>,
+) -> Reply<Responses<wire::ListChangesResponse>> {
+    streams.send_changes(&key(&request)?).await
+}
 
-    async fn list_processes(
-        &self,
-        request: Request<wire::ListProcessesRequest>,
-    ) -> Result<Response<wire::ListProcessesResponse>, Status> {
-        let key = key(&request)?;
-        let list =
-            self.api.processes(&key, &request.get_ref().ps_args).await.map_err(status::of)?;
-        let processes = list.processes.into_iter().map(|values| wire::Process { values });
-        Ok(Response::new(wire::ListProcessesResponse {
-            titles: list.titles,
-            processes: processes.collect(),
-        }))
-    }
+async fn watch_statistics(
+    streams: &Streams,
+    request: Request<wire::WatchStatisticsRequest>,
+) -> Reply<Responses<wire::WatchStatisticsResponse>> {
+    let selected = key(&request).ok();
+    let tasks_only = request.extensions().get::<TasksOnly>().is_some();
+    let request = request.into_inner();
+    let query = StatisticsQuery {
+        keys: request.containers.into_iter().chain(selected).collect(),
+        interval: Duration::from_nanos(request.interval),
+        tasks_only,
+    };
+    let first = streams.api.measure_first(&query).await.map_err(status::of)?;
+    let api = streams.api.clone();
+    Ok(streams.responder.respond(|responses| async move {
+        if query.interval.is_zero() {
+            return Ok(Some(statistics(first, api.routed_requests(&query).await)));
+        }
+        let mut ticks = interval(query.period());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let latest = api.measure(&query).await.map_err(status::of)?;
+            let latest = statistics(latest, api.routed_requests(&query).await);
+            // If the client has disconnected, the responder ends this loop.
+            drop(responses.send(Ok(latest)).await);
+        }
+    }))
+}
 
-    async fn inspect(
-        &self,
-        request: Request<wire::InspectRequest>,
-    ) -> Result<Response<wire::InspectResponse>, Status> {
-        let with_size = request.get_ref().with_size;
-        let document = self.api.describe(&key(&request)?, with_size).await.map_err(status::of)?;
-        let json = document.to_json().to_string();
-        Ok(Response::new(wire::InspectResponse { json }))
-    }
+async fn list_processes(
+    streams: &Streams,
+    request: Request<wire::ListProcessesRequest>,
+) -> Reply<wire::ListProcessesResponse> {
+    let key = key(&request)?;
+    let list = streams.api.processes(&key, &request.get_ref().ps_args).await.map_err(status::of)?;
+    let processes = list.processes.into_iter().map(|values| wire::Process { values });
+    Ok(wire::ListProcessesResponse { titles: list.titles, processes: processes.collect() })
+}
 
-    async fn read_logs(
-        &self,
-        request: Request<wire::ReadLogsRequest>,
-    ) -> Result<Response<Responses<wire::ReadLogsResponse>>, Status> {
-        let key = key(&request)?;
-        let options = request.into_inner().options.unwrap_or_default();
-        let batches = self.api.logs(&key, options.into()).await.map_err(status::of)?;
-        let batches = batches.map_ok(|lines| wire::ReadLogsResponse {
-            lines: lines.into_iter().map(log_line).collect(),
-        });
-        Ok(Response::new(batches.map_err(status::of).boxed()))
-    }
+async fn inspect(
+    streams: &Streams,
+    request: Request<wire::InspectRequest>,
+) -> Reply<wire::InspectResponse> {
+    let with_size = request.get_ref().with_size;
+    let document = streams.api.describe(&key(&request)?, with_size).await.map_err(status::of)?;
+    let json = document.to_json().to_string();
+    Ok(wire::InspectResponse { json })
+}
 
-    async fn wait(
-        &self,
-        request: Request<wire::WaitRequest>,
-    ) -> Result<Response<wire::WaitResponse>, Status> {
-        let key = key(&request)?;
-        let condition = match request.get_ref().condition() {
-            wire::WaitCondition::NotRunning => WaitCondition::NotRunning,
-            wire::WaitCondition::NextExit => WaitCondition::NextExit,
-            wire::WaitCondition::Removed => WaitCondition::Removed,
-        };
-        let exit = self.api.wait(&key, condition).await.map_err(status::of)?;
-        Ok(Response::new(wire::WaitResponse { exit_code: exit.code, error: exit.error }))
-    }
+async fn read_logs(
+    streams: &Streams,
+    request: Request<wire::ReadLogsRequest>,
+) -> Reply<Responses<wire::ReadLogsResponse>> {
+    let key = key(&request)?;
+    let options = request.into_inner().options.unwrap_or_default();
+    let batches = streams.api.logs(&key, options.into()).await.map_err(status::of)?;
+    let batches = batches.map_ok(|lines| wire::ReadLogsResponse {
+        lines: lines.into_iter().map(log_line).collect(),
+    });
+    Ok(batches.map_err(status::of).boxed())
+}
 
-    async fn stop(
-        &self,
-        request: Request<wire::StopRequest>,
-    ) -> Result<Response<wire::StopResponse>, Status> {
-        let key = key(&request)?;
-        let request = request.into_inner();
-        let options = StopOptions {
-            signal: request.signal.map(signal).transpose()?,
-            grace: request.grace_period.map(Duration::from_nanos),
-        };
-        let was_running = self.api.stop_any(&key, options).await.map_err(status::of)?;
-        Ok(Response::new(wire::StopResponse { was_running }))
-    }
+async fn wait(streams: &Streams, request: Request<wire::WaitRequest>) -> Reply<wire::WaitResponse> {
+    let key = key(&request)?;
+    let condition = match request.get_ref().condition() {
+        wire::WaitCondition::NotRunning => WaitCondition::NotRunning,
+        wire::WaitCondition::NextExit => WaitCondition::NextExit,
+        wire::WaitCondition::Removed => WaitCondition::Removed,
+    };
+    let exit = streams.api.wait(&key, condition).await.map_err(status::of)?;
+    Ok(wire::WaitResponse { exit_code: exit.code, error: exit.error })
+}
 
-    async fn kill(
-        &self,
-        request: Request<wire::KillRequest>,
-    ) -> Result<Response<wire::KillResponse>, Status> {
-        let key = key(&request)?;
-        let signal = signal(request.get_ref().signal)?;
-        self.api.kill_any(&key, signal).await.map_err(status::of)?;
-        Ok(Response::new(wire::KillResponse {}))
-    }
+async fn stop(streams: &Streams, request: Request<wire::StopRequest>) -> Reply<wire::StopResponse> {
+    let key = key(&request)?;
+    let request = request.into_inner();
+    let options = StopOptions {
+        signal: request.signal.map(signal).transpose()?,
+        grace: request.grace_period.map(Duration::from_nanos),
+    };
+    let was_running = streams.api.stop_any(&key, options).await.map_err(status::of)?;
+    Ok(wire::StopResponse { was_running })
+}
+
+async fn kill(streams: &Streams, request: Request<wire::KillRequest>) -> Reply<wire::KillResponse> {
+    let key = key(&request)?;
+    let signal = signal(request.get_ref().signal)?;
+    streams.api.kill_any(&key, signal).await.map_err(status::of)?;
+    Ok(wire::KillResponse {})
 }
 
 fn signal(number: i32) -> Result<Signal, Status> {

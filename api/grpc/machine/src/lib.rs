@@ -1,5 +1,7 @@
 //! gRPC as a front end of this machine: it translates messages, and [`worker_api::MachineApi`] decides.
 //!
+//! Each service has a module with a table of its RPCs, and one function for each row.
+//!
 //! Only `streams` and the shells of builds use the container runtime: they connect a client to a container
 //! that the API has selected.
 //!
@@ -13,6 +15,8 @@ mod images;
 mod local;
 mod networks;
 mod plugins;
+mod responder;
+mod service;
 pub mod status;
 mod streams;
 mod volumes;

@@ -6,211 +6,171 @@ use proto::local as wire;
 use proto::local::local_containers_server::LocalContainers as Rpc;
 use proto::rpc::Responses;
 use selection::container::{Container, State};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 use types::container_spec::{Healthcheck, Signal};
 use types::filter::Filter;
 use types::local::{LocalSpec, RestartPolicy};
 use worker_api::containers::{Commit, Containers, ListOptions, StopOptions};
 
+use crate::service::{Reply, service};
 use crate::{TasksOnly, status};
 
 /// Serves the local containers of this node.
 #[derive(Clone)]
 pub struct LocalContainersService(pub Containers);
 
-#[boxed::future]
-impl Rpc for LocalContainersService {
-    async fn create(
-        &self,
-        request: Request<wire::CreateRequest>,
-    ) -> Result<Response<wire::CreateResponse>, Status> {
-        let wire::CreateRequest { name, spec } = request.into_inner();
-        let spec = LocalSpec::try_from(spec.unwrap_or_default()).map_err(status::invalid)?;
-        let created = self.0.create(&name, spec).await.map_err(status::of)?;
-        Ok(Response::new(wire::CreateResponse {
-            id: created.id,
-            name: created.name,
-            warnings: created.warnings,
-        }))
+service! {
+    impl Rpc for LocalContainersService;
+    messages {
+        create(wire::CreateRequest) -> wire::CreateResponse;
+        start(wire::StartRequest) -> wire::StartResponse;
+        stop(wire::StopRequest) -> wire::StopResponse;
+        restart(wire::RestartRequest) -> wire::RestartResponse;
+        kill(wire::KillRequest) -> wire::KillResponse;
+        pause(wire::PauseRequest) -> wire::PauseResponse;
+        remove(wire::RemoveRequest) -> wire::RemoveResponse;
+        rename(wire::RenameRequest) -> wire::RenameResponse;
+        update(wire::UpdateRequest) -> wire::UpdateResponse;
+        list(wire::ListRequest) -> wire::ListResponse;
+        prune(wire::PruneRequest) -> wire::PruneResponse;
     }
-
-    async fn start(
-        &self,
-        request: Request<wire::StartRequest>,
-    ) -> Result<Response<wire::StartResponse>, Status> {
-        let started = self.0.start(&request.into_inner().key).await;
-        started.map_err(status::of)?;
-        Ok(Response::new(wire::StartResponse {}))
-    }
-
-    async fn stop(
-        &self,
-        request: Request<wire::StopRequest>,
-    ) -> Result<Response<wire::StopResponse>, Status> {
-        let request = request.into_inner();
-        let options = stop_options(&request.signal, request.grace_period)?;
-        let stopped = self.0.stop(&request.key, options).await;
-        stopped.map_err(status::of)?;
-        Ok(Response::new(wire::StopResponse {}))
-    }
-
-    async fn restart(
-        &self,
-        request: Request<wire::RestartRequest>,
-    ) -> Result<Response<wire::RestartResponse>, Status> {
-        let request = request.into_inner();
-        let options = stop_options(&request.signal, request.grace_period)?;
-        let restarted = self.0.restart(&request.key, options).await;
-        restarted.map_err(status::of)?;
-        Ok(Response::new(wire::RestartResponse {}))
-    }
-
-    async fn kill(
-        &self,
-        request: Request<wire::KillRequest>,
-    ) -> Result<Response<wire::KillResponse>, Status> {
-        let request = request.into_inner();
-        let signal = optional_signal(&request.signal)?.unwrap_or(Signal::KILL);
-        let killed = self.0.kill(&request.key, signal).await;
-        killed.map_err(status::of)?;
-        Ok(Response::new(wire::KillResponse {}))
-    }
-
-    async fn pause(
-        &self,
-        request: Request<wire::PauseRequest>,
-    ) -> Result<Response<wire::PauseResponse>, Status> {
-        let request = request.into_inner();
-        let paused = self.0.pause(&request.key, request.is_paused).await;
-        paused.map_err(status::of)?;
-        Ok(Response::new(wire::PauseResponse {}))
-    }
-
-    async fn remove(
-        &self,
-        request: Request<wire::RemoveRequest>,
-    ) -> Result<Response<wire::RemoveResponse>, Status> {
-        let request = request.into_inner();
-        if request.is_link {
-            let unlinked = self.0.unlink(&request.key).await;
-            unlinked.map_err(status::of)?;
-            return Ok(Response::new(wire::RemoveResponse {}));
-        }
-        let force = request.force;
-        let with_volumes = request.with_volumes;
-        let removed = self.0.remove(&request.key, force, with_volumes).await;
-        removed.map_err(status::of)?;
-        Ok(Response::new(wire::RemoveResponse {}))
-    }
-
-    async fn rename(
-        &self,
-        request: Request<wire::RenameRequest>,
-    ) -> Result<Response<wire::RenameResponse>, Status> {
-        let request = request.into_inner();
-        let renamed = self.0.rename(&request.key, &request.name).await;
-        renamed.map_err(status::of)?;
-        Ok(Response::new(wire::RenameResponse {}))
-    }
-
-    async fn update(
-        &self,
-        request: Request<wire::UpdateRequest>,
-    ) -> Result<Response<wire::UpdateResponse>, Status> {
-        let mut request = request.into_inner();
-        let restart = request
-            .restart
-            .take()
-            .map(RestartPolicy::try_from)
-            .transpose()
-            .map_err(status::invalid)?;
-        let weight = request
-            .block_io_weight
-            .map(u16::try_from)
-            .transpose()
-            .map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
-        let key = std::mem::take(&mut request.key);
-        let updated = self.0.update(&key, restart, move |resources, cpu_period_us| {
-            if request.nano_cpus.is_some() {
-                *cpu_period_us = request.cpu_period_us;
-            }
-            let set = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
-            set(&mut resources.limits.nano_cpus, request.nano_cpus);
-            set(&mut resources.limits.memory_bytes, request.memory_bytes);
-            set(&mut resources.limits.pids, request.pids);
-            let reserved = &mut resources.reservations;
-            set(&mut reserved.memory_bytes, request.memory_reservation_bytes);
-            set(&mut resources.cpu.shares, request.cpu_shares);
-            resources.swap_bytes = request.swap_bytes.or(resources.swap_bytes);
-            for (value, new) in [
-                (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
-                (&mut resources.cpu.cpuset_mems, request.cpuset_mems),
-            ] {
-                *value = new.unwrap_or_else(|| std::mem::take(value));
-            }
-            let io = &mut resources.block_io;
-            io.weight = weight.unwrap_or(io.weight);
-        });
-        updated.await.map_err(status::of)?;
-        Ok(Response::new(wire::UpdateResponse {}))
-    }
-
-    async fn list(
-        &self,
-        request: Request<wire::ListRequest>,
-    ) -> Result<Response<wire::ListResponse>, Status> {
-        let request = request.into_inner();
-        let options = ListOptions {
-            all: request.all,
-            with_size: request.with_size,
-            with_details: request.with_details,
-        };
-        let containers =
-            self.0.list(options).await.map_err(status::of)?.into_iter().map(message).collect();
-        Ok(Response::new(wire::ListResponse { containers }))
-    }
-
-    async fn prune(
-        &self,
-        request: Request<wire::PruneRequest>,
-    ) -> Result<Response<wire::PruneResponse>, Status> {
-        let pruned = self.0.prune(&filters(&request.get_ref().filters)?).await;
-        let (ids, reclaimed_bytes) = pruned.map_err(status::of)?;
-        Ok(Response::new(wire::PruneResponse { ids, reclaimed_bytes }))
-    }
-
-    async fn commit(
-        &self,
-        request: Request<wire::CommitRequest>,
-    ) -> Result<Response<wire::CommitResponse>, Status> {
-        let key = selected(&request, &request.get_ref().key)?;
-        let request = request.into_inner();
-        let healthcheck = request.healthcheck.map(Healthcheck::try_from).transpose();
-        let commit = Commit {
-            image: request.image,
-            author: request.author,
-            message: request.message,
-            healthcheck: healthcheck.map_err(status::invalid)?,
-            changes: request.changes,
-            pause: request.pause,
-        };
-        let image = self.0.commit(&key, commit).await;
-        let image_id = image.map_err(status::of)?.to_string();
-        Ok(Response::new(wire::CommitResponse { image_id }))
-    }
-
-    async fn export(
-        &self,
-        request: Request<wire::ExportRequest>,
-    ) -> Result<Response<Responses<wire::ExportResponse>>, Status> {
-        let key = selected(&request, &request.get_ref().key)?;
-        let chunks = self.0.export(&key).await.map_err(status::of)?;
-        let responses = chunks.map_ok(|data| wire::ExportResponse { data });
-        Ok(Response::new(responses.map_err(status::of).boxed()))
+    requests with metadata {
+        commit(wire::CommitRequest) -> wire::CommitResponse;
+        export(wire::ExportRequest) -> Responses<wire::ExportResponse>;
     }
 }
 
-/// The container that the router has found and permitted, or else the one in the message.
+async fn create(api: &Containers, request: wire::CreateRequest) -> Reply<wire::CreateResponse> {
+    let wire::CreateRequest { name, spec } = request;
+    let spec = LocalSpec::try_from(spec.unwrap_or_default()).map_err(status::invalid)?;
+    let created = api.create(&name, spec).await.map_err(status::of)?;
+    Ok(wire::CreateResponse { id: created.id, name: created.name, warnings: created.warnings })
+}
+
+async fn start(api: &Containers, request: wire::StartRequest) -> Reply<wire::StartResponse> {
+    api.start(&request.key).await.map_err(status::of)?;
+    Ok(wire::StartResponse {})
+}
+
+async fn stop(api: &Containers, request: wire::StopRequest) -> Reply<wire::StopResponse> {
+    let options = stop_options(&request.signal, request.grace_period)?;
+    api.stop(&request.key, options).await.map_err(status::of)?;
+    Ok(wire::StopResponse {})
+}
+
+async fn restart(api: &Containers, request: wire::RestartRequest) -> Reply<wire::RestartResponse> {
+    let options = stop_options(&request.signal, request.grace_period)?;
+    api.restart(&request.key, options).await.map_err(status::of)?;
+    Ok(wire::RestartResponse {})
+}
+
+async fn kill(api: &Containers, request: wire::KillRequest) -> Reply<wire::KillResponse> {
+    let signal = optional_signal(&request.signal)?.unwrap_or(Signal::KILL);
+    api.kill(&request.key, signal).await.map_err(status::of)?;
+    Ok(wire::KillResponse {})
+}
+
+async fn pause(api: &Containers, request: wire::PauseRequest) -> Reply<wire::PauseResponse> {
+    api.pause(&request.key, request.is_paused).await.map_err(status::of)?;
+    Ok(wire::PauseResponse {})
+}
+
+async fn remove(api: &Containers, request: wire::RemoveRequest) -> Reply<wire::RemoveResponse> {
+    if request.is_link {
+        api.unlink(&request.key).await.map_err(status::of)?;
+    } else {
+        api.remove(&request.key, request.force, request.with_volumes).await.map_err(status::of)?;
+    }
+    Ok(wire::RemoveResponse {})
+}
+
+async fn rename(api: &Containers, request: wire::RenameRequest) -> Reply<wire::RenameResponse> {
+    api.rename(&request.key, &request.name).await.map_err(status::of)?;
+    Ok(wire::RenameResponse {})
+}
+
+async fn update(api: &Containers, mut request: wire::UpdateRequest) -> Reply<wire::UpdateResponse> {
+    let restart =
+        request.restart.take().map(RestartPolicy::try_from).transpose().map_err(status::invalid)?;
+    let weight = request
+        .block_io_weight
+        .map(u16::try_from)
+        .transpose()
+        .map_err(|_| Status::invalid_argument("block I/O weight: use 10 to 1000"))?;
+    let key = std::mem::take(&mut request.key);
+    let updated = api.update(&key, restart, move |resources, cpu_period_us| {
+        if request.nano_cpus.is_some() {
+            *cpu_period_us = request.cpu_period_us;
+        }
+        let set = |value: &mut u64, new: Option<u64>| *value = new.unwrap_or(*value);
+        set(&mut resources.limits.nano_cpus, request.nano_cpus);
+        set(&mut resources.limits.memory_bytes, request.memory_bytes);
+        set(&mut resources.limits.pids, request.pids);
+        let reserved = &mut resources.reservations;
+        set(&mut reserved.memory_bytes, request.memory_reservation_bytes);
+        set(&mut resources.cpu.shares, request.cpu_shares);
+        resources.swap_bytes = request.swap_bytes.or(resources.swap_bytes);
+        for (value, new) in [
+            (&mut resources.cpu.cpuset_cpus, request.cpuset_cpus),
+            (&mut resources.cpu.cpuset_mems, request.cpuset_mems),
+        ] {
+            *value = new.unwrap_or_else(|| std::mem::take(value));
+        }
+        let io = &mut resources.block_io;
+        io.weight = weight.unwrap_or(io.weight);
+    });
+    updated.await.map_err(status::of)?;
+    Ok(wire::UpdateResponse {})
+}
+
+async fn list(api: &Containers, request: wire::ListRequest) -> Reply<wire::ListResponse> {
+    let options = ListOptions {
+        all: request.all,
+        with_size: request.with_size,
+        with_details: request.with_details,
+    };
+    let containers =
+        api.list(options).await.map_err(status::of)?.into_iter().map(message).collect();
+    Ok(wire::ListResponse { containers })
+}
+
+async fn prune(api: &Containers, request: wire::PruneRequest) -> Reply<wire::PruneResponse> {
+    let (ids, reclaimed_bytes) =
+        api.prune(&filters(&request.filters)?).await.map_err(status::of)?;
+    Ok(wire::PruneResponse { ids, reclaimed_bytes })
+}
+
+async fn commit(
+    api: &Containers,
+    request: Request<wire::CommitRequest>,
+) -> Reply<wire::CommitResponse> {
+    let key = selected(&request, &request.get_ref().key)?;
+    let request = request.into_inner();
+    let healthcheck = request.healthcheck.map(Healthcheck::try_from).transpose();
+    let commit = Commit {
+        image: request.image,
+        author: request.author,
+        message: request.message,
+        healthcheck: healthcheck.map_err(status::invalid)?,
+        changes: request.changes,
+        pause: request.pause,
+    };
+    let image_id = api.commit(&key, commit).await.map_err(status::of)?.to_string();
+    Ok(wire::CommitResponse { image_id })
+}
+
+async fn export(
+    api: &Containers,
+    request: Request<wire::ExportRequest>,
+) -> Reply<Responses<wire::ExportResponse>> {
+    let key = selected(&request, &request.get_ref().key)?;
+    let chunks = api.export(&key).await.map_err(status::of)?;
+    let responses = chunks.map_ok(|data| wire::ExportResponse { data });
+    Ok(responses.map_err(status::of).boxed())
+}
+
+/// The container that the router has permitted and named in the metadata. Only a client of this
+/// machine can name the container in the message instead.
 fn selected<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
     let is_local = request.extensions().get::<TasksOnly>().is_none();
     if is_local && !request.metadata().contains_key(CONTAINER_KEY) {

@@ -2,84 +2,83 @@
 
 use proto::local as wire;
 use proto::local::local_networks_server::LocalNetworks;
-use tonic::{Request, Response, Status};
 use types::local::NetworkEndpoint;
 use types::{NetworkId, NetworkSpec};
 use worker_api::containers::{container_id, endpoint_id};
 use worker_api::networks::{LocalEndpoint, LocalNetwork, Networks};
 
 use crate::local::filters;
+use crate::service::{Reply, service};
 use crate::status;
 
 /// Serves the networks of this node.
 pub struct NetworksService(pub Networks);
 
-#[boxed::future]
-impl LocalNetworks for NetworksService {
-    async fn create(
-        &self,
-        request: Request<wire::CreateNetworkRequest>,
-    ) -> Result<Response<wire::CreateNetworkResponse>, Status> {
-        let spec = request.into_inner().spec.unwrap_or_default();
-        let spec = NetworkSpec::try_from(spec).map_err(status::invalid)?;
-        let created = self.0.create(spec).await;
-        let id = created.map_err(status::of)?.to_string();
-        Ok(Response::new(wire::CreateNetworkResponse { id }))
-    }
-
-    async fn list(
-        &self,
-        _: Request<wire::ListNetworksRequest>,
-    ) -> Result<Response<wire::ListNetworksResponse>, Status> {
-        let networks = self.0.list().map_err(status::of)?.into_iter().map(message).collect();
-        Ok(Response::new(wire::ListNetworksResponse { networks }))
-    }
-
-    async fn remove(
-        &self,
-        request: Request<wire::RemoveNetworkRequest>,
-    ) -> Result<Response<wire::RemoveNetworkResponse>, Status> {
-        let key = request.into_inner().key;
-        let removed = self.0.remove(&key).await;
-        removed.map_err(status::of)?;
-        Ok(Response::new(wire::RemoveNetworkResponse {}))
-    }
-
-    async fn prune(
-        &self,
-        request: Request<wire::PruneNetworksRequest>,
-    ) -> Result<Response<wire::PruneNetworksResponse>, Status> {
-        let pruned = self.0.prune(&filters(&request.get_ref().filters)?).await;
-        let names = pruned.map_err(status::of)?;
-        Ok(Response::new(wire::PruneNetworksResponse { names }))
-    }
-
-    async fn connect_network(
-        &self,
-        request: Request<wire::ConnectNetworkRequest>,
-    ) -> Result<Response<wire::ConnectNetworkResponse>, Status> {
-        let wire::ConnectNetworkRequest { container, endpoint, links } = request.into_inner();
-        let endpoint =
-            NetworkEndpoint::try_from(endpoint.unwrap_or_default()).map_err(status::invalid)?;
-        let connected = self.0.connect(&container, endpoint, links).await;
-        connected.map_err(status::of)?;
-        Ok(Response::new(wire::ConnectNetworkResponse {}))
-    }
-
-    async fn disconnect_network(
-        &self,
-        request: Request<wire::DisconnectNetworkRequest>,
-    ) -> Result<Response<wire::DisconnectNetworkResponse>, Status> {
-        let request = request.into_inner();
-        let container = &request.container;
-        let network = &request.network;
-        self.0.disconnect(container, network, request.force).await.map_err(status::of)?;
-        Ok(Response::new(wire::DisconnectNetworkResponse {}))
+service! {
+    impl LocalNetworks for NetworksService;
+    messages {
+        create(wire::CreateNetworkRequest) -> wire::CreateNetworkResponse;
+        list(wire::ListNetworksRequest) -> wire::ListNetworksResponse;
+        remove(wire::RemoveNetworkRequest) -> wire::RemoveNetworkResponse;
+        prune(wire::PruneNetworksRequest) -> wire::PruneNetworksResponse;
+        connect_network(wire::ConnectNetworkRequest) -> wire::ConnectNetworkResponse;
+        disconnect_network(wire::DisconnectNetworkRequest) -> wire::DisconnectNetworkResponse;
     }
 }
 
+async fn create(
+    api: &Networks,
+    request: wire::CreateNetworkRequest,
+) -> Reply<wire::CreateNetworkResponse> {
+    let spec = request.spec.unwrap_or_default();
+    let spec = NetworkSpec::try_from(spec).map_err(status::invalid)?;
+    let id = api.create(spec).await.map_err(status::of)?.to_string();
+    Ok(wire::CreateNetworkResponse { id })
+}
+
+async fn list(api: &Networks, _: wire::ListNetworksRequest) -> Reply<wire::ListNetworksResponse> {
+    let networks = api.list().map_err(status::of)?.into_iter().map(message).collect();
+    Ok(wire::ListNetworksResponse { networks })
+}
+
+async fn remove(
+    api: &Networks,
+    request: wire::RemoveNetworkRequest,
+) -> Reply<wire::RemoveNetworkResponse> {
+    api.remove(&request.key).await.map_err(status::of)?;
+    Ok(wire::RemoveNetworkResponse {})
+}
+
+async fn prune(
+    api: &Networks,
+    request: wire::PruneNetworksRequest,
+) -> Reply<wire::PruneNetworksResponse> {
+    let names = api.prune(&filters(&request.filters)?).await.map_err(status::of)?;
+    Ok(wire::PruneNetworksResponse { names })
+}
+
+async fn connect_network(
+    api: &Networks,
+    request: wire::ConnectNetworkRequest,
+) -> Reply<wire::ConnectNetworkResponse> {
+    let wire::ConnectNetworkRequest { container, endpoint, links } = request;
+    let endpoint =
+        NetworkEndpoint::try_from(endpoint.unwrap_or_default()).map_err(status::invalid)?;
+    api.connect(&container, endpoint, links).await.map_err(status::of)?;
+    Ok(wire::ConnectNetworkResponse {})
+}
+
+async fn disconnect_network(
+    api: &Networks,
+    request: wire::DisconnectNetworkRequest,
+) -> Reply<wire::DisconnectNetworkResponse> {
+    let wire::DisconnectNetworkRequest { container, network, force } = request;
+    api.disconnect(&container, &network, force).await.map_err(status::of)?;
+    Ok(wire::DisconnectNetworkResponse {})
+}
+
 fn message(local: LocalNetwork) -> wire::LocalNetwork {
-    let endpoints = local.endpoints.into_iter().map(|one| endpoint(one, local.network.id));
+    let endpoints = local.endpoints.into_iter().map(|member| endpoint(member, local.network.id));
     wire::LocalNetwork {
         network: Some((&*local.network).into()),
         predefined: local.is_predefined,

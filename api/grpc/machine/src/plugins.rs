@@ -1,113 +1,108 @@
 //! Service for the plugins of this node.
 
+use proto::daemon as wire;
 use proto::daemon::plugins_server::Plugins as Rpc;
-use proto::daemon::{
-    DisablePluginRequest, DisablePluginResponse, EnablePluginRequest, EnablePluginResponse,
-    GetPluginPrivilegesRequest, GetPluginPrivilegesResponse, InspectPluginRequest,
-    InspectPluginResponse, InstallPluginRequest, InstallPluginResponse, ListPluginsRequest,
-    ListPluginsResponse, PluginPrivilege, RemovePluginRequest, RemovePluginResponse,
-    SetPluginRequest, SetPluginResponse,
-};
-use tonic::{Request, Response, Status};
 use worker_api::plugins::{NewPlugin, Plugin, Plugins, Privilege};
 
 use crate::images::credentials_of;
+use crate::service::{Reply, service};
 use crate::status;
 
 /// Serves the plugins of this node.
 pub struct PluginsService(pub Plugins);
 
-#[boxed::future]
-impl Rpc for PluginsService {
-    async fn get_privileges(
-        &self,
-        request: Request<GetPluginPrivilegesRequest>,
-    ) -> Result<Response<GetPluginPrivilegesResponse>, Status> {
-        let request = request.into_inner();
-        let credentials = credentials_of(&request.credentials)?;
-        let found = self.0.privileges(&request.remote, credentials.as_ref());
-        let message = |privilege: Privilege| PluginPrivilege {
-            name: privilege.name,
-            values: privilege.value,
-        };
-        let found = found.await.map_err(status::of)?;
-        let privileges = found.into_iter().map(message).collect();
-        Ok(Response::new(GetPluginPrivilegesResponse { privileges }))
+service! {
+    impl Rpc for PluginsService;
+    messages {
+        get_privileges(wire::GetPluginPrivilegesRequest) -> wire::GetPluginPrivilegesResponse;
+        install(wire::InstallPluginRequest) -> wire::InstallPluginResponse;
+        list(wire::ListPluginsRequest) -> wire::ListPluginsResponse;
+        inspect(wire::InspectPluginRequest) -> wire::InspectPluginResponse;
+        enable(wire::EnablePluginRequest) -> wire::EnablePluginResponse;
+        disable(wire::DisablePluginRequest) -> wire::DisablePluginResponse;
+        set(wire::SetPluginRequest) -> wire::SetPluginResponse;
+        remove(wire::RemovePluginRequest) -> wire::RemovePluginResponse;
     }
+}
 
-    async fn install(
-        &self,
-        request: Request<InstallPluginRequest>,
-    ) -> Result<Response<InstallPluginResponse>, Status> {
-        let request = request.into_inner();
-        let privilege = |message: PluginPrivilege| Privilege {
-            name: message.name,
-            value: message.values,
-            ..Privilege::default()
-        };
-        let new = NewPlugin {
-            remote: request.remote,
-            alias: request.alias,
-            credentials: credentials_of(&request.credentials)?,
-            granted: request.granted.into_iter().map(privilege).collect(),
-            settings: request.settings,
-        };
-        let name = self.0.install(new).await.map_err(status::of)?.name;
-        Ok(Response::new(InstallPluginResponse { name }))
-    }
+async fn get_privileges(
+    api: &Plugins,
+    request: wire::GetPluginPrivilegesRequest,
+) -> Reply<wire::GetPluginPrivilegesResponse> {
+    let credentials = credentials_of(&request.credentials)?;
+    let privileges = api
+        .privileges(&request.remote, credentials.as_ref())
+        .await
+        .map_err(status::of)?
+        .into_iter()
+        .map(|privilege| wire::PluginPrivilege { name: privilege.name, values: privilege.value })
+        .collect();
+    Ok(wire::GetPluginPrivilegesResponse { privileges })
+}
 
-    async fn list(
-        &self,
-        _: Request<ListPluginsRequest>,
-    ) -> Result<Response<ListPluginsResponse>, Status> {
-        let plugins = self.0.list().iter().map(json).collect();
-        Ok(Response::new(ListPluginsResponse { plugins }))
-    }
+async fn install(
+    api: &Plugins,
+    request: wire::InstallPluginRequest,
+) -> Reply<wire::InstallPluginResponse> {
+    let privilege = |message: wire::PluginPrivilege| Privilege {
+        name: message.name,
+        value: message.values,
+        ..Privilege::default()
+    };
+    let new = NewPlugin {
+        remote: request.remote,
+        alias: request.alias,
+        credentials: credentials_of(&request.credentials)?,
+        granted: request.granted.into_iter().map(privilege).collect(),
+        settings: request.settings,
+    };
+    let name = api.install(new).await.map_err(status::of)?.name;
+    Ok(wire::InstallPluginResponse { name })
+}
 
-    async fn inspect(
-        &self,
-        request: Request<InspectPluginRequest>,
-    ) -> Result<Response<InspectPluginResponse>, Status> {
-        let plugin = json(&self.0.get(&request.get_ref().name).map_err(status::of)?);
-        Ok(Response::new(InspectPluginResponse { plugin }))
-    }
+async fn list(api: &Plugins, _: wire::ListPluginsRequest) -> Reply<wire::ListPluginsResponse> {
+    let plugins = api.list().iter().map(json).collect();
+    Ok(wire::ListPluginsResponse { plugins })
+}
 
-    async fn enable(
-        &self,
-        request: Request<EnablePluginRequest>,
-    ) -> Result<Response<EnablePluginResponse>, Status> {
-        let request = request.into_inner();
-        let enabled = self.0.enable(&request.name, request.timeout_seconds);
-        enabled.await.map_err(status::of)?;
-        Ok(Response::new(EnablePluginResponse {}))
-    }
+async fn inspect(
+    api: &Plugins,
+    request: wire::InspectPluginRequest,
+) -> Reply<wire::InspectPluginResponse> {
+    let plugin = json(&api.get(&request.name).map_err(status::of)?);
+    Ok(wire::InspectPluginResponse { plugin })
+}
 
-    async fn disable(
-        &self,
-        request: Request<DisablePluginRequest>,
-    ) -> Result<Response<DisablePluginResponse>, Status> {
-        let DisablePluginRequest { name, force } = request.into_inner();
-        self.0.disable(&name, force).await.map_err(status::of)?;
-        Ok(Response::new(DisablePluginResponse {}))
-    }
+async fn enable(
+    api: &Plugins,
+    request: wire::EnablePluginRequest,
+) -> Reply<wire::EnablePluginResponse> {
+    api.enable(&request.name, request.timeout_seconds).await.map_err(status::of)?;
+    Ok(wire::EnablePluginResponse {})
+}
 
-    async fn set(
-        &self,
-        request: Request<SetPluginRequest>,
-    ) -> Result<Response<SetPluginResponse>, Status> {
-        let SetPluginRequest { name, settings } = request.into_inner();
-        self.0.set(&name, settings).await.map_err(status::of)?;
-        Ok(Response::new(SetPluginResponse {}))
-    }
+async fn disable(
+    api: &Plugins,
+    request: wire::DisablePluginRequest,
+) -> Reply<wire::DisablePluginResponse> {
+    let wire::DisablePluginRequest { name, force } = request;
+    api.disable(&name, force).await.map_err(status::of)?;
+    Ok(wire::DisablePluginResponse {})
+}
 
-    async fn remove(
-        &self,
-        request: Request<RemovePluginRequest>,
-    ) -> Result<Response<RemovePluginResponse>, Status> {
-        let RemovePluginRequest { name, force } = request.into_inner();
-        self.0.remove(&name, force).await.map_err(status::of)?;
-        Ok(Response::new(RemovePluginResponse {}))
-    }
+async fn set(api: &Plugins, request: wire::SetPluginRequest) -> Reply<wire::SetPluginResponse> {
+    let wire::SetPluginRequest { name, settings } = request;
+    api.set(&name, settings).await.map_err(status::of)?;
+    Ok(wire::SetPluginResponse {})
+}
+
+async fn remove(
+    api: &Plugins,
+    request: wire::RemovePluginRequest,
+) -> Reply<wire::RemovePluginResponse> {
+    let wire::RemovePluginRequest { name, force } = request;
+    api.remove(&name, force).await.map_err(status::of)?;
+    Ok(wire::RemovePluginResponse {})
 }
 
 fn json(plugin: &Plugin) -> String {

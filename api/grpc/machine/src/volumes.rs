@@ -2,116 +2,113 @@
 
 mod archives;
 
+use proto::daemon as wire;
 use proto::daemon::volumes_server::Volumes as Rpc;
-use proto::daemon::{
-    CreateVolumeRequest, CreateVolumeResponse, ExportVolumeRequest, ExportVolumeResponse,
-    ImportVolumeRequest, ImportVolumeResponse, InspectVolumeRequest, InspectVolumeResponse,
-    ListVolumesRequest, ListVolumesResponse, PruneVolumesRequest, PruneVolumesResponse,
-    RemoveVolumeRequest, RemoveVolumeResponse, UpdateVolumeRequest, UpdateVolumeResponse, Volume,
-};
 use proto::rpc::{Responses, Streaming};
-use tonic::{Request, Response, Status};
 use types::volume::DriverConfig;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
+use crate::service::{Reply, service};
 use crate::status;
 
 /// Serves the volumes of this node.
 pub struct VolumesService(pub Volumes);
 
-#[boxed::future]
-impl Rpc for VolumesService {
-    async fn export(
-        &self,
-        request: Request<ExportVolumeRequest>,
-    ) -> Result<Response<Responses<ExportVolumeResponse>>, Status> {
-        let request = request.into_inner();
-        self.0.get(request.name.clone()).await.map_err(status::of)?;
-        Ok(Response::new(archives::export(self.0.clone(), request)))
-    }
-
-    async fn import(
-        &self,
-        request: Request<Streaming<ImportVolumeRequest>>,
-    ) -> Result<Response<ImportVolumeResponse>, Status> {
-        archives::import(&self.0, request.into_inner()).await?;
-        Ok(Response::new(ImportVolumeResponse {}))
-    }
-
-    async fn create(
-        &self,
-        request: Request<CreateVolumeRequest>,
-    ) -> Result<Response<CreateVolumeResponse>, Status> {
-        let request = request.into_inner();
-        let new = NewVolume {
-            name: request.name,
-            driver: DriverConfig { name: request.driver, options: request.options },
-            labels: request.labels,
-        };
-        let volume = Some(message(self.0.create(new).await.map_err(status::of)?));
-        Ok(Response::new(CreateVolumeResponse { volume }))
-    }
-
-    async fn list(
-        &self,
-        request: Request<ListVolumesRequest>,
-    ) -> Result<Response<ListVolumesResponse>, Status> {
-        let volumes = self
-            .0
-            .list(request.get_ref().with_sizes)
-            .await
-            .into_iter()
-            .map(|(summary, size_bytes)| Volume { size_bytes, ..message(summary) })
-            .collect();
-        Ok(Response::new(ListVolumesResponse { volumes }))
-    }
-
-    async fn inspect(
-        &self,
-        request: Request<InspectVolumeRequest>,
-    ) -> Result<Response<InspectVolumeResponse>, Status> {
-        let found = self.0.get(request.into_inner().name).await;
-        let volume = Some(message(found.map_err(status::of)?));
-        Ok(Response::new(InspectVolumeResponse { volume }))
-    }
-
-    async fn update(
-        &self,
-        request: Request<UpdateVolumeRequest>,
-    ) -> Result<Response<UpdateVolumeResponse>, Status> {
-        let request = request.into_inner();
-        let updated = self
-            .0
-            .update_labels(request.name, request.removed_labels, request.added_labels)
-            .await
-            .map_err(status::of)?;
-        let volume = Some(message(updated));
-        Ok(Response::new(UpdateVolumeResponse { volume }))
-    }
-
-    async fn remove(
-        &self,
-        request: Request<RemoveVolumeRequest>,
-    ) -> Result<Response<RemoveVolumeResponse>, Status> {
-        let removed = self.0.remove(&request.into_inner().name).await;
-        removed.map_err(status::of)?;
-        Ok(Response::new(RemoveVolumeResponse {}))
-    }
-
-    async fn prune(
-        &self,
-        request: Request<PruneVolumesRequest>,
-    ) -> Result<Response<PruneVolumesResponse>, Status> {
-        let pruned = self.0.prune(request.into_inner().names).await;
-        let (removed, reclaimed_bytes) = pruned.map_err(status::of)?;
-        let response = PruneVolumesResponse { removed, reclaimed_bytes };
-        Ok(Response::new(response))
+service! {
+    impl Rpc for VolumesService;
+    messages {
+        export(wire::ExportVolumeRequest) -> Responses<wire::ExportVolumeResponse>;
+        import(Streaming<wire::ImportVolumeRequest>) -> wire::ImportVolumeResponse;
+        create(wire::CreateVolumeRequest) -> wire::CreateVolumeResponse;
+        list(wire::ListVolumesRequest) -> wire::ListVolumesResponse;
+        inspect(wire::InspectVolumeRequest) -> wire::InspectVolumeResponse;
+        update(wire::UpdateVolumeRequest) -> wire::UpdateVolumeResponse;
+        remove(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
+        prune(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
     }
 }
 
-fn message(summary: VolumeSummary) -> Volume {
+async fn export(
+    api: &Volumes,
+    request: wire::ExportVolumeRequest,
+) -> Reply<Responses<wire::ExportVolumeResponse>> {
+    api.get(request.name.clone()).await.map_err(status::of)?;
+    Ok(archives::export(api.clone(), request))
+}
+
+async fn import(
+    api: &Volumes,
+    messages: Streaming<wire::ImportVolumeRequest>,
+) -> Reply<wire::ImportVolumeResponse> {
+    archives::import(api, messages).await?;
+    Ok(wire::ImportVolumeResponse {})
+}
+
+async fn create(
+    api: &Volumes,
+    request: wire::CreateVolumeRequest,
+) -> Reply<wire::CreateVolumeResponse> {
+    let new = NewVolume {
+        name: request.name,
+        driver: DriverConfig { name: request.driver, options: request.options },
+        labels: request.labels,
+    };
+    let volume = Some(message(api.create(new).await.map_err(status::of)?));
+    Ok(wire::CreateVolumeResponse { volume })
+}
+
+async fn list(
+    api: &Volumes,
+    request: wire::ListVolumesRequest,
+) -> Reply<wire::ListVolumesResponse> {
+    let volumes = api
+        .list(request.with_sizes)
+        .await
+        .into_iter()
+        .map(|(summary, size_bytes)| wire::Volume { size_bytes, ..message(summary) })
+        .collect();
+    Ok(wire::ListVolumesResponse { volumes })
+}
+
+async fn inspect(
+    api: &Volumes,
+    request: wire::InspectVolumeRequest,
+) -> Reply<wire::InspectVolumeResponse> {
+    let volume = Some(message(api.get(request.name).await.map_err(status::of)?));
+    Ok(wire::InspectVolumeResponse { volume })
+}
+
+async fn update(
+    api: &Volumes,
+    request: wire::UpdateVolumeRequest,
+) -> Reply<wire::UpdateVolumeResponse> {
+    let updated = api
+        .update_labels(request.name, request.removed_labels, request.added_labels)
+        .await
+        .map_err(status::of)?;
+    let volume = Some(message(updated));
+    Ok(wire::UpdateVolumeResponse { volume })
+}
+
+async fn remove(
+    api: &Volumes,
+    request: wire::RemoveVolumeRequest,
+) -> Reply<wire::RemoveVolumeResponse> {
+    api.remove(&request.name).await.map_err(status::of)?;
+    Ok(wire::RemoveVolumeResponse {})
+}
+
+async fn prune(
+    api: &Volumes,
+    request: wire::PruneVolumesRequest,
+) -> Reply<wire::PruneVolumesResponse> {
+    let (removed, reclaimed_bytes) = api.prune(request.names).await.map_err(status::of)?;
+    Ok(wire::PruneVolumesResponse { removed, reclaimed_bytes })
+}
+
+fn message(summary: VolumeSummary) -> wire::Volume {
     let VolumeSummary { volume, mountpoint, tasks } = summary;
-    Volume {
+    wire::Volume {
         name: volume.name,
         driver: volume.driver,
         options: volume.options,

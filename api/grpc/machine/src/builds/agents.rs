@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::builds::AgentData;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
@@ -21,14 +21,10 @@ pub(super) struct Agents {
 }
 
 impl Agents {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u32, mpsc::Sender<Vec<u8>>>> {
-        // Each change is a single call.
-        self.open.lock()
-    }
-
-    /// Passes a message of the client on. Ends the connection of a program that does not read.
+    /// Passes a message of the client to its program. An empty message ends the connection, and so
+    /// does a program that does not read.
     pub(super) fn receive(&self, message: AgentData) {
-        let mut open = self.open();
+        let mut open = self.open.lock();
         let program = open.get(&message.connection).filter(|_| !message.data.is_empty());
         if program.is_none_or(|program| program.try_send(message.data).is_err()) {
             open.remove(&message.connection);
@@ -44,8 +40,8 @@ impl Agents {
     ) {
         let connection = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, mut answers) = mpsc::channel(UNREAD_MAX);
-        self.open().retain(|_, program| !program.is_closed());
-        self.open().insert(connection, sender);
+        self.open.lock().retain(|_, program| !program.is_closed());
+        self.open.lock().insert(connection, sender);
         let message = |opens: &str, data: &[u8]| AgentData {
             connection,
             opens: opens.to_owned(),

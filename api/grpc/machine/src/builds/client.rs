@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::builds as wire;
 use proto::builds::build_request::Request as Part;
 use proto::builds::build_response::Response;
@@ -31,6 +31,7 @@ type Chunks = mpsc::Receiver<Result<FileChunk, String>>;
 /// Sends the requests of a build, one at a time, and waits for the answers.
 pub(super) struct RemoteClient {
     pub(super) responses: mpsc::Sender<Result<wire::BuildResponse, Status>>,
+    /// Locked from a request until the end of its answer.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// The open request, with its turn. It is answered completely, also if its step was canceled.
     waiting: Mutex<Option<(Waiting, OwnedMutexGuard<()>)>>,
@@ -42,9 +43,9 @@ pub(super) struct RemoteClient {
 
 /// Where the next answer goes.
 enum Waiting {
-    /// With the size of its paths.
+    /// The files so far, and the size of their paths in bytes.
     Listing(Listing, usize, oneshot::Sender<Result<Listing, String>>),
-    /// With the last requested file.
+    /// The number is that of the last requested file, which completes the answer.
     Content(mpsc::Sender<Result<FileChunk, String>>, u32),
     Secret(oneshot::Sender<Result<Option<Zeroizing<Vec<u8>>>, String>>),
 }
@@ -66,12 +67,7 @@ impl RemoteClient {
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Option<(Waiting, OwnedMutexGuard<()>)>> {
-        // Each change is a single assignment.
-        self.waiting.lock()
-    }
-
-    /// The end of the connection ends the build.
+    /// Ignores a failure to send, because the end of the connection also ends the build.
     pub(super) async fn send(&self, response: Response) {
         let response = Some(response);
         drop(self.responses.send(Ok(wire::BuildResponse { response })).await);
@@ -80,7 +76,7 @@ impl RemoteClient {
     async fn request(&self, question: Response, waiting: Waiting) {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         if let Ok(room) = self.responses.reserve().await {
-            *self.waiting() = Some((waiting, turn));
+            *self.waiting.lock() = Some((waiting, turn));
             let response = Some(question);
             room.send(Ok(wire::BuildResponse { response }));
         }
@@ -104,12 +100,12 @@ impl RemoteClient {
                 self.agents.receive(data);
                 continue;
             }
-            let open = self.waiting().take();
+            let open = self.waiting.lock().take();
             let Some((waiting, turn)) = open else {
                 return UNEXPECTED.to_owned();
             };
             match waiting.answer(part).await {
-                Ok(next) => *self.waiting() = next.map(|next| (next, turn)),
+                Ok(next) => *self.waiting.lock() = next.map(|next| (next, turn)),
                 Err(problem) => return problem,
             }
         }
@@ -117,7 +113,8 @@ impl RemoteClient {
 }
 
 impl Waiting {
-    /// Passes an answer on. Returns what is missing. An error of a receiver ends the build.
+    /// Passes a part of an answer on. Returns `Some` while further parts must follow. An error ends
+    /// the build.
     async fn answer(self, part: Option<Part>) -> Result<Option<Self>, String> {
         match (self, part) {
             (Self::Listing(_, _, done), Some(Part::Failure(reason))) => {

@@ -12,7 +12,8 @@ use worker_api::images::{ImageId, Images};
 use super::client::RemoteClient;
 use super::{convert, send_written};
 
-/// Number of the steps after a build, which run one after the other.
+/// The step number under which pushes and exports report their progress. They can share it, because
+/// they run one after the other.
 const STEP: u32 = 1_000_000;
 
 /// A request with its destinations.

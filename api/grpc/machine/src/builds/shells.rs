@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use runtime::ExecProcess;
 use tokio::sync::oneshot;
 use types::id::{OsRandom, RandomSource as _};
 
-/// A shell, and what its user drops at the end.
+/// A shell, and a sender that its user drops at the end, so that the build continues.
 type Shell = (ExecProcess, oneshot::Sender<()>);
 
 /// The shells by a random key. Clones share them.
@@ -16,20 +16,18 @@ type Shell = (ExecProcess, oneshot::Sender<()>);
 pub(super) struct Shells(Arc<Mutex<BTreeMap<String, Shell>>>);
 
 /// Removes a shell if its build ends before the client connects.
-struct Offer<'a>(&'a Shells, String);
+struct Offer<'a> {
+    shells: &'a Shells,
+    key: String,
+}
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        self.0.take(&self.1);
+        self.shells.take(&self.key);
     }
 }
 
 impl Shells {
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<String, Shell>> {
-        // Each change is a single call.
-        self.0.lock()
-    }
-
     /// Announces the key of a shell, and waits until it has been used.
     pub(super) async fn offer<F: Future>(
         &self,
@@ -38,13 +36,13 @@ impl Shells {
     ) {
         let key = format!("{:032x}", u128::from_be_bytes(OsRandom.bytes()));
         let (used, ended) = oneshot::channel();
-        self.waiting().insert(key.clone(), (process, used));
-        let _offer = Offer(self, key.clone());
+        self.0.lock().insert(key.clone(), (process, used));
+        let _offer = Offer { shells: self, key: key.clone() };
         announce(key).await;
         drop(ended.await);
     }
 
     pub(super) fn take(&self, key: &str) -> Option<Shell> {
-        self.waiting().remove(key)
+        self.0.lock().remove(key)
     }
 }

@@ -14,7 +14,7 @@ use tonic::Status;
 use worker_api::containers::Attachment;
 
 use super::exec::{connect, response, size};
-use super::{ExitCode, Streams, respond};
+use super::{ExitCode, Streams};
 use crate::status;
 
 /// Size of the earlier output in a response, except for a single longer line.
@@ -41,14 +41,14 @@ impl Streams {
                 (Some((container, process)), None)
             }
         };
-        Ok(respond(&self.connections, |responses| async move {
+        Ok(self.responder.respond(|responses| async move {
             let (container, process) = match (running, next_run) {
                 (Some(running), _) => running,
                 (None, Some(run)) => {
                     let run =
                         run.await.map_err(|_| Status::aborted("the container was removed"))?;
                     let process = attach(&run.container, &start).await?;
-                    // The program starts now.
+                    // The program starts when `run` is dropped, after the client is attached.
                     (run.container.clone(), process)
                 }
                 (None, None) => return Ok(None),
@@ -57,7 +57,7 @@ impl Streams {
                 send_logs(&container, at_ns, &responses).await?;
             }
             let mut result = connect(process, requests, &responses, &exit_code).await?;
-            // Without a record, the container was removed or runs.
+            // A container that was removed or still runs has no exit status.
             let exit = container.exit_status().ok().flatten();
             let fault = exit.and_then(|exit| exit.error);
             result.error = fault.map_or_else(String::new, |fault| fault.to_string());
@@ -98,7 +98,7 @@ async fn send_logs(
             return Ok(());
         }
         for event in events {
-            // The client may have disconnected, which ends this.
+            // If the client has disconnected, the responder ends this task.
             drop(responses.send(Ok(response(event))).await);
         }
     }

@@ -12,7 +12,7 @@ use runtime::{Container, ExecEvent, ExecProcess};
 use tokio::sync::mpsc;
 use tonic::{Response, Status};
 
-use super::{ExitCode, Streams, respond};
+use super::{ExitCode, Streams};
 use crate::status;
 
 /// Exit code of a shell for a program that exists but cannot be executed.
@@ -36,7 +36,7 @@ impl Streams {
         let is_detached = start.is_detached;
         let executed = execute(&container, &program(start), is_detached).await?;
         let pid = executed.as_ref().ok().and_then(|process| process.pid);
-        let responses = respond(&self.connections, |responses| async move {
+        let responses = self.responder.respond(|responses| async move {
             let result = match executed {
                 Ok(process) => connect(process, requests, &responses, &exit_code).await?,
                 Err(result) => {
@@ -73,7 +73,8 @@ pub(super) fn size(size: wire::TerminalSize) -> TerminalSize {
     TerminalSize { rows: limited(size.rows), columns: limited(size.columns) }
 }
 
-/// Executes a program. Returns the result if it is detached, or was not executed.
+/// Executes a program. The inner `Err` is the final result of a program to which the client cannot
+/// connect, because the program is detached or was not executed.
 async fn execute(
     container: &Container,
     program: &ExecSpec,
@@ -102,7 +103,7 @@ pub(crate) async fn connect(
     mut process: ExecProcess,
     mut requests: Streaming<ExecRequest>,
     responses: &mpsc::Sender<Result<ExecResponse, Status>>,
-    result: &ExitCode,
+    exit_code: &ExitCode,
 ) -> Result<ExecResult, Status> {
     let failed = |error: io::Error| {
         Status::internal(format!("failed to communicate with the program: {error}"))
@@ -110,7 +111,7 @@ pub(crate) async fn connect(
     let mut has_requests = true;
     let mut input_bytes = 0;
     loop {
-        // Clients that follow the limit can always send signals.
+        // With twice the limit as room, a client that observes the limit can always send signals.
         let has_room = process.pending_input() < 2 * EXEC_INPUT_BYTES_MAX;
         let event = tokio::select! {
             event = process.next() => event.map_err(failed)?,
@@ -127,10 +128,10 @@ pub(crate) async fn connect(
                     }
                     Some(Some(Part::Detach(_))) => {
                         process.detach().await.map_err(failed)?;
-                        result.detach();
+                        exit_code.detach();
                         return Ok(ExecResult::default());
                     }
-                    // A request of a newer client.
+                    // Unexpected parts, and the unknown ones of a newer client, are ignored.
                     Some(Some(Part::Start(_) | Part::Attach(_)) | None) => {}
                     None => {
                         has_requests = false;
@@ -152,12 +153,12 @@ pub(crate) async fn connect(
                                read: it continues";
                 return Err(Status::resource_exhausted(problem));
             }
-            ExecEvent::Exited(exit_code) => {
-                result.set(exit_code);
-                return Ok(ExecResult { exit_code, error: String::new() });
+            ExecEvent::Exited(code) => {
+                exit_code.set(code);
+                return Ok(ExecResult { exit_code: code, error: String::new() });
             }
         };
-        // The client may have disconnected, which ends this.
+        // If the client has disconnected, the responder ends this task.
         drop(responses.send(Ok(response(event))).await);
     }
 }

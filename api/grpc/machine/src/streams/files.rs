@@ -12,12 +12,10 @@ use proto::containers::{
 use proto::rpc::{Responses, Streaming};
 use runtime::files::{FileError, FileRequest};
 use runtime::{Error, FileTransfer};
-use tokio_util::task::TaskTracker;
 use tonic::Status;
-use worker_api::containers::ContainerFiles;
 use worker_api::images::{ChunkReader, chunk_channel, decompress};
 
-use super::{Streams, respond};
+use super::Streams;
 use crate::status;
 
 /// Size of the buffer between a client and the process that writes files, in bytes.
@@ -56,10 +54,15 @@ impl Streams {
             follow_link: request.follow_link,
             name: request.name,
         };
-        let message = |data| ReadFilesResponse { data };
-        let failed = move |error: &Error| file_status(error, &key, &path);
-        let connections = &self.connections;
-        Ok(archive(connections, files, request, message, failed))
+        Ok(self.responder.respond(|responses| async move {
+            let failed = |error: Error| file_status(&error, &key, &path);
+            let mut transfer = files.container().transfer_files(&request).map_err(failed)?;
+            while let Some(data) = transfer.next().await.map_err(failed)? {
+                // If the client has disconnected, the responder ends this task.
+                drop(responses.send(Ok(ReadFilesResponse { data })).await);
+            }
+            Ok(None)
+        }))
     }
 
     pub(crate) async fn receive_files(
@@ -86,7 +89,7 @@ impl Streams {
         let copied = copy(&mut transfer, &mut requests).await;
         let finished = transfer.finish().await.map_err(|error| failed(&error));
         match copied {
-            // The process has ended, and knows the reason.
+            // A broken pipe means that the writing process has ended. `finished` has its reason.
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 Err(Status::invalid_argument(format!("failed to copy files: {error}")))
             }
@@ -99,38 +102,19 @@ impl Streams {
         key: &str,
     ) -> Result<Responses<ListChangesResponse>, Status> {
         let container = self.api.layers(key).await.map_err(status::of)?;
-        Ok(respond(&self.connections, |responses| async move {
+        Ok(self.responder.respond(|responses| async move {
             let mut transfer =
                 container.transfer_files(&FileRequest::Changes).map_err(status::of)?;
-            let mut begun = Vec::new();
+            let mut unparsed = Vec::new();
             while let Some(data) = transfer.next().await.map_err(status::of)? {
-                begun.extend(data);
-                let changes = changes(&mut begun);
-                // The client may have disconnected, which ends this.
+                unparsed.extend(data);
+                let changes = changes(&mut unparsed);
+                // If the client has disconnected, the responder ends this task.
                 drop(responses.send(Ok(ListChangesResponse { changes })).await);
             }
             Ok(None)
         }))
     }
-}
-
-/// Sends the archive that a request returns.
-fn archive<T: Send + 'static>(
-    connections: &TaskTracker,
-    files: ContainerFiles,
-    request: FileRequest,
-    message: impl Fn(Vec<u8>) -> T + Send + 'static,
-    failed: impl Fn(&Error) -> Status + Send + Sync + 'static,
-) -> Responses<T> {
-    respond(connections, |responses| async move {
-        let failed = |error| failed(&error);
-        let mut transfer = files.container().transfer_files(&request).map_err(failed)?;
-        while let Some(data) = transfer.next().await.map_err(failed)? {
-            // The client may have disconnected, which ends this.
-            drop(responses.send(Ok(message(data))).await);
-        }
-        Ok(None)
-    })
 }
 
 /// Passes an archive of a client on. It can be compressed.
@@ -209,9 +193,8 @@ mod tests {
     #[test]
     fn changes_are_complete_lines() {
         let mut output = b"A/a\nb\0D/c\0C/d".to_vec();
-        let shown: Vec<_> = { changes(&mut output).into_iter() }
-            .map(|change| (change.kind(), change.path))
-            .collect();
+        let shown: Vec<_> =
+            changes(&mut output).into_iter().map(|change| (change.kind(), change.path)).collect();
         let expected = [(ChangeKind::Added, "/a\nb"), (ChangeKind::Deleted, "/c")];
         assert_eq!(shown, expected.map(|(kind, path)| (kind, path.to_owned())));
         assert_eq!(output, b"C/d");

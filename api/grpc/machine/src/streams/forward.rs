@@ -1,4 +1,17 @@
 //! Connections to the ports of programs in containers.
+//!
+//! Each RPC carries one TCP connection, or the datagrams of one UDP client. For TCP:
+//!
+//! ```text
+//! client                      node
+//! Start { port }         ->
+//!                        <-   empty response: connected
+//! Data                  <->   data
+//! end of the stream      ->   the node closes its direction to the program
+//!                        <-   empty response: the program has closed its direction
+//! ```
+//!
+//! Empty `Data` from the client resets the TCP connection.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -20,7 +33,7 @@ use tonic::Status;
 use types::network::Protocol;
 use worker_api::containers::listening;
 
-use super::{Streams, respond};
+use super::Streams;
 use crate::status;
 
 /// Time limit for a TCP connection, which does not leave the node.
@@ -57,7 +70,7 @@ impl Streams {
             protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
             port,
         };
-        Ok(respond(&self.connections, |responses| async move {
+        Ok(self.responder.respond(|responses| async move {
             let ended = async {
                 target.network.ended().await;
                 sleep(REST_TIMEOUT).await;
@@ -74,7 +87,7 @@ impl Streams {
 /// A port of a running container.
 struct Target {
     network: ContainerNetwork,
-    /// Its init process.
+    /// The init process of the container.
     pid: i32,
     protocol: Protocol,
     port: u16,
@@ -186,7 +199,7 @@ fn reachable(listening: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
     for address in listening.iter().filter(|address| address.port() == port) {
         let ips = match address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => vec![ipv4],
-            // Without IPv6, it can still accept IPv4.
+            // In a container without IPv6 addresses, such a socket can still accept IPv4.
             IpAddr::V6(ip) if ip.is_unspecified() => vec![ipv6, ipv4],
             ip => vec![ip],
         };
@@ -245,7 +258,7 @@ async fn receive(reader: &ReadHalf<'_>, responses: &Sender) -> io::Result<()> {
         };
         let is_last = data.is_empty();
         data.shrink_to_fit();
-        // Without a client, this task ends.
+        // If the client has disconnected, the responder ends this task.
         let _ = responses.send(Ok(ForwardResponse { data })).await;
         if is_last {
             return Ok(());

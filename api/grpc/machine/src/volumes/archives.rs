@@ -3,10 +3,9 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
 use proto::daemon::{ExportVolumeRequest, ExportVolumeResponse, ImportVolumeRequest};
-use proto::rpc::Streaming;
+use proto::rpc::{Responses, Streaming};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -22,10 +21,11 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 type Chunk = Result<ExportVolumeResponse, Status>;
 
-pub(super) type ExportStream = BoxStream<'static, Chunk>;
-
 /// The chunks of an archive, and then the error if it is incomplete. The export ends with the stream.
-pub(super) fn export(volumes: Volumes, request: ExportVolumeRequest) -> ExportStream {
+pub(super) fn export(
+    volumes: Volumes,
+    request: ExportVolumeRequest,
+) -> Responses<ExportVolumeResponse> {
     let (chunks, received) = mpsc::channel(CHUNKS_MAX);
     let exporting = async move {
         let writer = ChunkWriter(chunks.clone());
@@ -64,7 +64,7 @@ pub(super) async fn import(
         drop(feed);
         std::future::pending::<std::convert::Infallible>().await
     };
-    // A refusal does not wait for input.
+    // `feeding` never ends, so that a refusal is returned without waiting for further input.
     tokio::select! {
         imported = volumes.import(name, replace, archive) => imported.map_err(status::of),
         never = feeding => match never {},

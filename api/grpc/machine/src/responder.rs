@@ -1,0 +1,79 @@
+//! The tasks that produce streams of responses.
+
+use background::caught;
+use proto::rpc::Responses;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::TaskTracker;
+use tonic::Status;
+
+/// Owns the responding tasks of a service. Each of them ends with its request.
+#[derive(Clone)]
+pub(crate) struct Responder {
+    tasks: TaskTracker,
+    /// Names the operations in the error after a panic, for example "image".
+    subject: &'static str,
+    /// Maximum number of responses that wait for a client.
+    responses_max: usize,
+}
+
+impl Responder {
+    pub(crate) fn new(subject: &'static str, responses_max: usize) -> Self {
+        Self { tasks: TaskTracker::new(), subject, responses_max }
+    }
+
+    /// Runs `send` in a task, until it returns or the client disconnects. The response or error that
+    /// it returns is the last item of the stream.
+    pub(crate) fn respond<T, F>(
+        &self,
+        send: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,
+    ) -> Responses<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<Option<T>, Status>> + Send + 'static,
+    {
+        let (responses, stream) = mpsc::channel(self.responses_max);
+        let sending = or_panicked(self.subject, Box::pin(send(responses.clone())));
+        self.tasks.spawn(async move {
+            let last = tokio::select! {
+                last = sending => last,
+                () = responses.closed() => return,
+            };
+            if let Some(last) = last.transpose() {
+                drop(responses.send(last).await);
+            }
+        });
+        Box::pin(ReceiverStream::new(stream))
+    }
+}
+
+/// Turns a panic into an error for the client, which would otherwise mistake the end of the
+/// responses for success.
+pub(crate) async fn or_panicked<T>(
+    subject: &'static str,
+    work: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    caught(work).await.unwrap_or_else(|| {
+        Err(Status::internal(format!("the {subject} operation panicked: see the daemon's log")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt as _;
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn panicked_transfer_ends_with_an_error() {
+        let transfer = Responder::new("image", 1).respond(|chunks| async move {
+            chunks.send(Ok(7_u8)).await.unwrap();
+            panic!("on purpose")
+        });
+        let responses: Vec<_> = transfer.collect().await;
+        assert!(responses[0].is_ok());
+        // Without the error, a partial archive would look complete.
+        assert_eq!(responses[1].as_ref().unwrap_err().code(), Code::Internal);
+    }
+}

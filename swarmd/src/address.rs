@@ -94,7 +94,8 @@ pub fn listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAddr, Er
 }
 
 /// Determines the advertise address: the given one, else the listen address if it is specific, else
-/// the machine's only address besides those of container bridges. `data_path` has the given addresses.
+/// the machine's only address besides those of container bridges. `data_path` contains the data
+/// path addresses that the user has given.
 pub fn advertise(
     text: &str,
     listen: SocketAddr,
@@ -106,7 +107,8 @@ pub fn advertise(
         if address.ip().is_unspecified() {
             return Err(Error::Unspecified(address.ip()));
         }
-        // It would become the data path address, which must be the source of packets.
+        // By default, the advertise address is also the data path address, which is the source of
+        // packets and must therefore belong to this machine.
         if data_path.is_empty() && is_foreign(address.ip(), machine) {
             return Err(Error::Foreign { address: address.ip(), machine: suggested(machine) });
         }
@@ -116,8 +118,7 @@ pub fn advertise(
         return Ok(listen);
     }
     let candidates = |wanted: fn(&IpAddr) -> bool| -> Vec<IpAddr> {
-        let addresses = suggested(machine).into_iter();
-        addresses.filter(wanted).collect()
+        suggested(machine).into_iter().filter(wanted).collect()
     };
     // On a dual-stack machine the IPv4 address is advertised, as in Swarm.
     let mut found = candidates(IpAddr::is_ipv4);
@@ -207,7 +208,7 @@ pub(crate) fn usable(machine: &[InterfaceAddress]) -> impl Iterator<Item = IpAdd
 fn one_of_each(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = Vec::new();
     for address in addresses {
-        if found.iter().all(|one| one.is_ipv4() != address.is_ipv4()) {
+        if found.iter().all(|known| known.is_ipv4() != address.is_ipv4()) {
             found.push(address);
         }
     }
@@ -254,8 +255,7 @@ fn parse(
 fn is_container_bridge(interface: &str) -> bool {
     // Docker names the bridge of a network `br-` and 12 hexadecimal digits.
     let id = interface.strip_prefix("br-").unwrap_or_default();
-    let mut names = CONTAINER_BRIDGES.iter();
-    names.any(|name| interface.starts_with(name))
+    CONTAINER_BRIDGES.iter().any(|name| interface.starts_with(name))
         || (id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 

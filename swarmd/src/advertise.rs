@@ -133,7 +133,7 @@ pub(crate) async fn resolve(text: &str) -> Result<SocketAddr, Error> {
     let found: Vec<SocketAddr> =
         tokio::net::lookup_host((host, port)).await.map_err(failed)?.collect();
     // Nodes prefer IPv4 for their own addresses, too.
-    let first = found.iter().find(|one| one.is_ipv4()).or(found.first());
+    let first = found.iter().find(|address| address.is_ipv4()).or(found.first());
     first.copied().ok_or_else(|| failed(std::io::ErrorKind::NotFound.into()))
 }
 

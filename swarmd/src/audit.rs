@@ -6,9 +6,7 @@ mod rpcs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
-
-pub(crate) use api_docker::AuditObject as Object;
+use parking_lot::Mutex;
 use proto::{CONTAINER_KEY, NODE_KEY};
 use tokio::time::Instant;
 use transport::authorize::{CallerIdentity, Denial, DenialObserver, Origin, Refused};
@@ -18,9 +16,11 @@ use worker::events::Journal;
 
 use crate::control_proxy::ControlProxy;
 
+pub(crate) use api_docker::AuditObject as Object;
 pub(crate) use rpcs::Gate;
 
-/// Maximum number of refusals in a period. The next one after it contains the number of all others.
+/// Maximum number of refusals that are recorded in a period. The first record of the next period
+/// contains the number of the omitted ones.
 const REFUSALS_MAX: u32 = 20;
 const PERIOD: Duration = Duration::from_secs(10);
 
@@ -40,6 +40,7 @@ pub(crate) struct Record {
     cluster: Option<ClusterId>,
 }
 
+/// The number of refusals in the current period.
 struct Recent {
     since: Instant,
     count: u32,
@@ -121,7 +122,7 @@ impl Audit {
 }
 
 impl Record {
-    /// Records the end of the request, if it adds something.
+    /// Records a failure of the request, and repeats its record in a swarm that it has joined.
     pub(crate) fn finish(self, error: Option<&str>) {
         let journal = &self.audit.journal;
         let cluster = self.audit.control.cluster_id();

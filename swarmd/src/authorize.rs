@@ -60,7 +60,7 @@ pub fn rendered() -> String {
         let name = path.rsplit('.').next().unwrap_or(path);
         let (service, rpc) = name.split_once('/').unwrap_or((name, ""));
         let rpc = format!("`{rpc}`");
-        let row = rows.iter_mut().find(|row| (row.0, row.1) == (service, callers));
+        let row = rows.iter_mut().find(|(name, group, _)| (*name, *group) == (service, callers));
         match row {
             Some((_, _, rpcs)) => rpcs.push(rpc),
             None => rows.push((service, callers, vec![rpc])),

@@ -1,5 +1,15 @@
 //! Requests certificates for this node from a manager: with a join token, with the current
 //! certificate, or with the key of an invalid one.
+//!
+//! A joining machine trusts no manager until the token has confirmed the root CA:
+//!
+//! ```text
+//! connection without verification    GetRootCertificate      the token must match the root CA
+//! connection under this root CA      IssueNodeCertificate    with the token, for a new key
+//! ```
+//!
+//! A node with an invalid certificate takes the same two steps. Instead of a token, the signatures of
+//! the root CAs that it already trusts confirm the current one, and its old key proves its identity.
 
 use std::time::Duration;
 
@@ -24,7 +34,7 @@ use crate::Error;
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before a manager that does not respond is tried again.
 const JOIN_RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Time after which it is not tried again. Most likely, the address is wrong then.
+/// Time after which a manager that does not respond is given up. Its address is probably wrong.
 const JOIN_RETRIES_TIME: Duration = Duration::from_secs(5);
 /// Time after which a manager without a leader is not tried again. It waits 3 s for a leader before
 /// it responds.

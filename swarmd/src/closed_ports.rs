@@ -7,16 +7,15 @@ use types::network::{ENCRYPTED_PORT, GOSSIP_PORT, IMAGE_PORT};
 /// Stands for the source of the packets in a command.
 const NODES: &str = "NODES";
 
-/// `manager_addr` is the address of a manager, with its port.
+/// Checks the ports of this node. `manager_addr` is its own address if it is a manager.
 pub(crate) async fn warnings(manager_addr: Option<&str>, vxlan_port: u16) -> Vec<objects::Finding> {
     let manager_port = manager_addr.and_then(|addr| addr.rsplit(':').next()?.parse().ok());
     let tcp = manager_port.into_iter().chain([IMAGE_PORT]);
     let udp = [GOSSIP_PORT, vxlan_port, ENCRYPTED_PORT];
     let mut ports: Vec<String> = tcp.map(|port| format!("{port}/tcp")).collect();
     ports.extend(udp.map(|port| format!("{port}/udp")));
-    match tokio::task::spawn_blocking(move || worker::closed_ports(&ports, worker::Callers::Nodes))
-        .await
-    {
+    let check = move || worker::closed_ports(&ports, worker::Callers::Nodes);
+    match tokio::task::spawn_blocking(check).await {
         Ok(Some((firewall, closed))) if !closed.is_empty() => {
             let finding = Finding::warning(
                 "firewall",

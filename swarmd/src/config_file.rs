@@ -1,4 +1,7 @@
 //! Turns the settings of a file like Docker's `daemon.json` into options of the daemon.
+//!
+//! [`daemon_json::meaning`] names the option of each setting. This module converts the values, and
+//! leaves their validation to the parser of the command line.
 
 use std::fs::File;
 use std::io;
@@ -30,7 +33,7 @@ pub struct ConfigFile {
 pub struct Ignored {
     pub key: String,
     pub reason: String,
-    /// It asks for what happens anyway.
+    /// Whether the setting only requests what happens anyway.
     is_harmless: bool,
 }
 
@@ -48,7 +51,7 @@ impl ConfigFile {
             let added = file.add(key, value, command, given);
             added.map_err(|problem| io::Error::other(format!("invalid {key:?}: {problem}")))?;
         }
-        // Options belong to their driver.
+        // The log options of the file are meant for the log driver of the file.
         let driver = settings.get("log-driver").and_then(Value::as_str);
         if let Some(given) = given_value(command, given, "--log-driver")
             && given != driver.filter(|driver| !driver.is_empty()).unwrap_or("json-file")
@@ -87,6 +90,7 @@ impl ConfigFile {
         let mut values = daemon_json::values(value);
         let meaning = daemon_json::meaning(key, value);
         let option = match meaning {
+            // This is the setting `debug`, which `read` applies after `log-level`.
             Meaning::Adapted("--log", _) if value.is_boolean() || value.is_null() => return Ok(()),
             Meaning::Adapted("--log", _) => return Err(format!("{value} is not true or false")),
             Meaning::Option(option) | Meaning::Adapted(option, _) => option,
@@ -198,7 +202,7 @@ fn is_restriction(key: &str, value: &Value) -> bool {
     }
 }
 
-/// The value of an option for that of Docker's setting.
+/// Converts the value of one of Docker's settings to the value of its option.
 fn translate(key: &str, value: String) -> Result<String, String> {
     match (key, value.to_ascii_lowercase().as_str()) {
         ("log-level", "fatal" | "panic") => Ok("error".to_owned()),

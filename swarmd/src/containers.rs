@@ -4,6 +4,16 @@
 //! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request there,
 //! where the [`PermittedContainers`] receive it. Each request has its own connection between the two
 //! nodes, so that a client that reads slowly delays no other one.
+//!
+//! For example, `swarmctl exec` on a manager, for a task on another node:
+//!
+//! ```text
+//! router    finds the task and its node by the header of the container
+//! router    requests a permission from the leader, and meanwhile connects to the node
+//! leader    sends the permission to the node, and its ID to the router
+//! router    forwards the request with this ID instead of the container
+//! node      takes the permission, which names the task and the user, and responds
+//! ```
 
 mod first_message;
 mod local;
@@ -59,7 +69,7 @@ pub(crate) fn add_services<R: Respond>(routes: Routes, inner: &R) -> Routes {
         .add_service(Server::<R, 6>(inner.clone()))
 }
 
-/// One of the [`SERVICES`].
+/// One of the [`SERVICES`]. Each needs a type of its own, because tonic routes by a constant name.
 #[derive(Clone)]
 struct Server<R, const INDEX: usize>(R);
 

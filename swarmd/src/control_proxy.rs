@@ -23,8 +23,7 @@ use tower::Service;
 use types::{ClusterId, NodeRole};
 
 use crate::LocalNodeStatus;
-use crate::local_status::LocalNodeState;
-use crate::local_status::no_manager;
+use crate::local_status::{LocalNodeState, no_manager};
 
 /// How long requests wait until a manager has started.
 const START_MAX: Duration = Duration::from_secs(20);
@@ -115,7 +114,7 @@ impl ControlProxy {
                 _ = status.wait_for(|status| !is_starting(status)) => {}
             }
         };
-        // The error explains what the node is waiting for.
+        // After a timeout, the error below explains what the node is waiting for.
         let _ = tokio::time::timeout(START_MAX, start).await;
         let routes = self.current.borrow().clone();
         routes.ok_or_else(|| no_manager(&self.status.borrow()))

@@ -1,6 +1,5 @@
 //! The daemon: opens its directories, and starts and stops its parts.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
 use crate::membership::{Init, Initialized, Join, Membership};
+use crate::options::EngineParts;
 use crate::peers::Peers;
 use crate::state_dir::StateDir;
 use crate::{Error, LocalNodeStatus, Options, docker_api, local_socket, monitoring, watchdog};
@@ -48,24 +48,24 @@ impl Daemon {
         let wireguard = options.engine.wireguard();
         let peers = Peers::default();
         let dialer = Arc::new(peers.clone());
-        let dir = state_dir.images();
-        let events = journal.clone();
-        let images = Images::open(&dir, options.registries, dialer, &tasks, events)?;
+        let images =
+            Images::open(&state_dir.images(), options.registries, dialer, &tasks, journal.clone())?;
         let volumes = open_volumes(&state_dir, &journal)?;
-        let engine = options.engine;
-        let stores = (&images, &volumes);
-        let labels = options.engine_labels;
-        let warnings = options.warnings.clone();
-        let engine = engine.open(&state_dir, stores, labels, warnings, &journal, &tasks)?;
-        let image_service = images.service_for_nodes();
-        let registry = wireguard.is_some().then(|| images.registry().clone());
+        let engine = options.engine.open(EngineParts {
+            state_dir: &state_dir,
+            images: &images,
+            volumes: &volumes,
+            engine_labels: options.engine_labels,
+            warnings: options.warnings.clone(),
+            events: &journal,
+            tasks: &tasks,
+        })?;
         let records = Files::in_dir(state_dir.task_records());
         let machine = engine.api(&images, volumes.clone(), records, journal);
         let view = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(view.subscribe());
         let events = EventSource::start(&control, outgoing, &tasks);
-        let nodes = (&control, &peers);
-        let containers = ContainerRouter::new(&machine, nodes, &events, &tasks);
+        let containers = ContainerRouter::new(&machine, &control, &peers, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
             files,
@@ -80,8 +80,8 @@ impl Daemon {
             cert_expiry_min: options.cert_expiry_min,
             secret_drivers: Arc::new(options.secret_drivers),
             peers,
-            image_service,
-            registry,
+            image_service: images.service_for_nodes(),
+            registry: wireguard.is_some().then(|| images.registry().clone()),
             wireguard,
             monitor: Arc::default(),
             manager_access: watch::Sender::default(),
@@ -102,9 +102,9 @@ impl Daemon {
             // Users see the status of the node while it starts, but cannot change it.
             let mut node = membership.node.lock().await;
             membership.announce_resume();
-            let docker = (options.docker_socket, docker);
-            let sockets = (options.socket, docker, options.socket_gid);
-            serve(&membership, sockets, &stop)?;
+            let gid = options.socket_gid;
+            local_socket::serve(&membership, &options.socket, gid, &stop)?;
+            docker_api::serve(&membership, options.docker_socket, docker, gid, &stop)?;
             // Boxed here and below, so that callers do not contain these large futures.
             Box::pin(membership.resume_into(&mut node)).await;
             membership.has_started.send_replace(true);
@@ -191,14 +191,4 @@ fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, 
     let volumes = VolumeStore::open(&state_dir.volumes(), PluginOptions::default())
         .map_err(worker::Error::from)?;
     Ok(volumes.with_events(journal.clone()))
-}
-
-/// Serves local users on the own socket, and Docker's clients on theirs.
-fn serve(
-    membership: &Arc<Membership>,
-    (own, docker, gid): (PathBuf, (Option<PathBuf>, Option<Listener>), Option<u32>),
-    stop: &CancellationToken,
-) -> Result<(), Error> {
-    local_socket::serve(membership, &own, gid, stop)?;
-    docker_api::serve(membership, docker, gid, stop)
 }

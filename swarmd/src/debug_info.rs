@@ -48,7 +48,7 @@ fn raft(manager: &ManagerStatus) -> Value {
             "Role": if member.voter { "voter" } else { "learner" },
             "Leader": raft.leader == Some(member.id),
             "Reachable": member.reachable,
-            // Only the leader knows it.
+            // Only the leader knows the last entries of the members.
             "LastLog": log.matched.get(&member.id),
         })
     };
@@ -93,8 +93,9 @@ fn loops(manager: &ManagerStatus) -> Value {
 
 fn store(state: &State) -> Value {
     let mut tasks = BTreeMap::<TaskState, usize>::new();
-    let states = state.tasks().map(|task| task.status.state);
-    states.for_each(|state| *tasks.entry(state).or_default() += 1);
+    for task in state.tasks() {
+        *tasks.entry(task.status.state).or_default() += 1;
+    }
     let count = |(state, count): (&TaskState, &usize)| json!({ "TaskState": state.as_str(), "Count": count });
     json!({
         "Version": state.version().index,

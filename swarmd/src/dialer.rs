@@ -83,7 +83,7 @@ impl worker::ManagerDialer for AgentDialer {
         let addr = &reachable_addr(addr, &self.tls, &self.settings);
         let connected = self.tls.connect(addr, ExpectRole::Manager, &options).await;
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
-        // Permitted for everyone except removed nodes, which distinguishes the two cases.
+        // Only removed nodes are denied this RPC, so its error distinguishes the kinds of `Rejection`.
         let mut client = CaClient::new(channel.clone());
         let greeting = client.get_root_certificate(GetRootCertificateRequest {});
         if let Err(status) = tokio::time::timeout(GREETING_TIMEOUT, greeting).await? {
@@ -102,7 +102,8 @@ impl worker::ManagerDialer for AgentDialer {
     }
 }
 
-/// The address at which this node reaches the manager that advertises `addr`.
+/// The address at which this node reaches the manager that advertises `addr`. This differs only
+/// for its own manager. Both the agent and renewals of the certificate connect this way.
 pub(crate) fn reachable_addr(addr: &str, tls: &Tls, settings: &Settings) -> String {
     // A worker can advertise the same public address as a manager.
     let is_manager = tls.identity().is_some_and(|own| own.role() == NodeRole::Manager);
@@ -117,8 +118,8 @@ pub(crate) fn reachable_addr(addr: &str, tls: &Tls, settings: &Settings) -> Stri
 /// The address of the own listener if another port or machine is advertised. A forwarded port often does not
 /// work from the machine behind it.
 fn direct_addr(advertised: &str, listen: &str, machine: &[InterfaceAddress]) -> Option<SocketAddr> {
-    let (advertised, mut listen): (SocketAddr, SocketAddr) =
-        (advertised.parse().ok()?, listen.parse().ok()?);
+    let advertised: SocketAddr = advertised.parse().ok()?;
+    let mut listen: SocketAddr = listen.parse().ok()?;
     if listen.ip().is_unspecified() {
         listen.set_ip(if listen.is_ipv6() && advertised.is_ipv6() {
             Ipv6Addr::LOCALHOST.into()

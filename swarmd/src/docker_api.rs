@@ -33,7 +33,8 @@ const SOCKET: &str = "docker.sock";
 /// such as `/var/run/docker.sock`.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
-    (other, listener): (Option<PathBuf>, Option<Listener>),
+    other: Option<PathBuf>,
+    listener: Option<Listener>,
     gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
@@ -69,8 +70,8 @@ pub(crate) fn serve(
     let policy = remote::policy(environment, Tls::new(None)?, registry);
     let stop = stop.clone();
     environment.tasks.spawn("Docker's API", async move {
-        // Clients keep idle connections for minutes, and use them without a check. Those that they have
-        // forgotten must not fill the server for good.
+        // Clients keep idle connections for minutes, and use them without a check. The limit
+        // is therefore long, and only keeps forgotten connections from filling the server.
         let idle_max = Some(std::time::Duration::from_hours(1));
         api_docker::serve(parts, policy, connections, idle_max, stop.clone()).await;
         // Without any socket, the server returns immediately.

@@ -68,7 +68,7 @@ pub(crate) struct ManagerAccess {
     pub(crate) api: ControlApi,
     pub(crate) tls: Tls,
     pub(crate) registry: Registry,
-    /// The manager closes those of revoked clients.
+    /// The open connections, of which the manager closes those of revoked clients.
     pub(crate) connections: Connections,
     pub(crate) stopping: CancellationToken,
 }

@@ -234,7 +234,7 @@ fn probable_firewall(cause: &(dyn std::error::Error + 'static)) -> Option<Firewa
     }
 }
 
-/// Names the command that shows who uses a port.
+/// Names the command that shows which program uses a port.
 fn port_hint(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => ", `ss -ltnp` shows the program that uses the port",

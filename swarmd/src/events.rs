@@ -1,5 +1,6 @@
 //! Events: those of the cluster on a manager, otherwise those of this machine.
 
+use futures::StreamExt as _;
 use manager::TaskGroup;
 use manager::control_api::watch_as;
 use manager::event_log::{Batch, EventStream};
@@ -21,11 +22,18 @@ use crate::control_proxy::ControlProxy;
 #[derive(Clone)]
 pub(crate) struct EventSource {
     control: ControlProxy,
-    /// Objects of this machine.
+    /// The events of the objects of this machine.
     pub(crate) journal: Journal,
     /// The same events on their way to the leader.
     pub(crate) outgoing: NodeEvents,
     pub(crate) audit: Audit,
+}
+
+/// Whether a stream contains the audit log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AuditEvents {
+    Included,
+    Omitted,
 }
 
 impl EventSource {
@@ -44,7 +52,7 @@ impl EventSource {
     async fn watch(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
         match self.control.api().await {
             Ok(api) => api.as_caller(caller).watch_events(query).map_err(api_grpc::status::of),
-            // The events of this machine would pass for those of the cluster.
+            // On a manager, users would mistake the events of this machine for those of the cluster.
             Err(unavailable) if self.control.is_manager() => Err(unavailable),
             Err(_) => {
                 let watch = |query| self.journal.watch(query, Timestamp::now());
@@ -62,11 +70,10 @@ impl EventSource {
     async fn respond(
         &self,
         request: Request<wire::WatchRequest>,
-        with_audit: bool,
+        audit: AuditEvents,
     ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
-        use futures::StreamExt as _;
         let caller = authorize::caller(&request)?;
-        let query = query(request.into_inner(), with_audit)?;
+        let query = query(request.into_inner(), audit)?;
         let events = self.watch(caller, query).await?;
         Ok(Response::new(events.map(|batch| Ok(response(&batch))).boxed()))
     }
@@ -78,18 +85,18 @@ impl Rpc for EventSource {
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
-        self.respond(request, false).await
+        self.respond(request, AuditEvents::Omitted).await
     }
 
     async fn watch_audit(
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Responses<wire::WatchResponse>>, Status> {
-        self.respond(request, true).await
+        self.respond(request, AuditEvents::Included).await
     }
 }
 
-fn query(request: wire::WatchRequest, with_audit: bool) -> Result<EventQuery, Status> {
+fn query(request: wire::WatchRequest, audit: AuditEvents) -> Result<EventQuery, Status> {
     let filters = request
         .filters
         .iter()
@@ -105,7 +112,7 @@ fn query(request: wire::WatchRequest, with_audit: bool) -> Result<EventQuery, St
         after: after.map_err(Status::invalid_argument)?,
         since: time(request.since),
         until: time(request.until),
-        with_audit,
+        with_audit: audit == AuditEvents::Included,
     })
 }
 

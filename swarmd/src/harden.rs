@@ -30,6 +30,7 @@ const UNNEEDED: CapabilitySet = CapabilitySet::LINUX_IMMUTABLE
     .union(CapabilitySet::BLOCK_SUSPEND)
     .union(CapabilitySet::AUDIT_READ);
 
+/// Size to which the kernel's table of descriptors is grown at the start.
 const DESCRIPTORS_PREPARED: i32 = 4096;
 
 const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";

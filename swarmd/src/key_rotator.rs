@@ -1,10 +1,20 @@
 //! Keeps a manager's key file in the desired state: autolock and rotation of the data key.
 //!
 //! Level-triggered: compares the counters in the cluster object with those in the file.
+//!
+//! A rotation survives a crash after any step, because the file has every key that is in use:
+//!
+//! ```text
+//! step                                      key file
+//! save a new key as pending                 current: old, pending: new
+//! switch the Raft log and the events        current: old, pending: new
+//! make the pending key the current one      current: new
+//! ```
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use failure::chain;
 use manager::event_log::EventLog;
 use manager::raft::Raft;
 use manager::store::Store;
@@ -15,7 +25,6 @@ use types::cluster::ClusterLock;
 use zeroize::Zeroizing;
 
 use crate::Error;
-use failure::chain;
 
 /// Lifetime of the key that encrypts the Raft log. Limits what a stolen copy of an unlocked disk
 /// can decrypt.

@@ -3,12 +3,12 @@
 use std::fs::Permissions;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use failure::chain;
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _};
 use proto::daemon::daemon_server::{Daemon as Rpc, DaemonServer};
 use proto::daemon::{
     BackupRequest, BackupResponse, ForceNewClusterRequest, ForceNewClusterResponse,
@@ -38,7 +38,6 @@ use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
 use crate::recovery::ForceNewCluster;
 use crate::{Error, Init, Join, authorize, backup_images, debug_info};
-use failure::chain;
 
 /// Time limit for running requests when the daemon stops.
 const STOP_TIMEOUT: Duration = Duration::from_millis(300);
@@ -76,8 +75,8 @@ pub(crate) fn serve(
     let refused = |source| Error::Socket { path: socket.to_owned(), source };
     create_parent(socket).map_err(refused)?;
     let listener = transport::unix::bind(socket, gid).map_err(refused)?;
-    let without_identity = Tls::new(None)?;
     // Callers on the socket are local users without certificates.
+    let without_identity = Tls::new(None)?;
     let environment = &membership.environment;
     let policy =
         Policy::new(authorize::rules(), without_identity, Arc::new(|_| CertificateStatus::Removed))
@@ -206,7 +205,8 @@ impl Rpc for DaemonService {
             objects::NodeRole::from(member.as_ref().map(|member| member.role).unwrap_or_default());
         let manager = member.filter(|_| role == objects::NodeRole::Manager);
         let manager_addr = manager.map(|member| member.advertise_addr);
-        // The node learns the swarm's own port of VXLAN only later. `swarmctl doctor` tests that one.
+        // The node does not know the swarm's port of VXLAN yet, so it checks the default port.
+        // `swarmctl doctor` tests the actual one.
         let vxlan_port = types::network::DATA_PATH_PORT_DEFAULT;
         Ok(Response::new(JoinResponse {
             node_id: node_id.to_string(),
@@ -267,9 +267,10 @@ impl Rpc for DaemonService {
         let mut archive: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
         if with_images {
             let images = &self.membership.environment.machine.images;
-            let exported = backup_images::export(images, &backup.state, backup.node_id).await?;
-            header.images = Some(exported.0);
-            archive = exported.1;
+            let (described, parts) =
+                backup_images::export(images, &backup.state, backup.node_id).await?;
+            header.images = Some(described);
+            archive = parts;
         }
         let count = state.len().div_ceil(CHUNK_BYTES);
         let chunks = (0..count).map(move |number| {

@@ -23,8 +23,7 @@ impl LogLevels {
     }
 
     pub fn get(&self) -> String {
-        let filter = self.filter.lock();
-        filter.clone()
+        self.filter.lock().clone()
     }
 
     /// Replaces the filter until the daemon restarts.
@@ -44,7 +43,7 @@ impl LogLevels {
 }
 
 fn parse(filter: &str) -> Result<Targets, String> {
-    // Later directives win: the filter can still name the library.
+    // The user's filter comes last, so that it can override the level of the Raft library.
     let targets = format!("{},{filter}", manager::raft::LOG_DIRECTIVE).parse();
     targets.map_err(|error| {
         format!(

@@ -28,7 +28,7 @@ const WORKER_THREADS: usize = 2;
 
 /// Threads for blocking work: disk, images, creating containers.
 const BLOCKING_THREADS_MAX: usize = 64;
-/// They end before the daemon returns its memory for the last time.
+/// Idle threads end after this time, which is before an idle daemon last returns memory to the system.
 const BLOCKING_THREADS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// Default log filter.
@@ -246,7 +246,7 @@ fn secret_driver(text: &str) -> Result<(String, PathBuf), String> {
 fn main() -> ExitCode {
     memory::tune_allocator();
     this_process::use_builtin_name_services();
-    // Otherwise, each commit would compile the tests again.
+    // The version contains the commit. In tests, each commit would cause another compilation.
     #[cfg(not(test))]
     this_process::set_version(build_version::version!());
     // Must run before other threads start and secrets are loaded.
@@ -409,11 +409,11 @@ async fn serve(options: Options) -> anyhow::Result<()> {
             "ready: create a swarm with `{client} init`, or add this node to one with `{client} join`"
         );
     }
-    let mut watchdog = JoinSet::new();
-    watchdog.spawn(daemon.feed_watchdog());
-    watchdog.spawn(memory::release_when_idle());
-    // Users of Docker send it after they have changed daemon.json.
-    watchdog.spawn(async move {
+    let mut background = JoinSet::new();
+    background.spawn(daemon.feed_watchdog());
+    background.spawn(memory::release_when_idle());
+    // Users of Docker send SIGHUP after they have changed daemon.json.
+    background.spawn(async move {
         while hangup.recv().await.is_some() {
             tracing::warn!(
                 "ignored SIGHUP: restart the daemon to apply settings; containers keep running"

@@ -86,7 +86,7 @@ impl Membership {
 
     /// Waits until the node of an earlier start was resumed.
     pub(crate) async fn started(&self) {
-        // The sender is in this object.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.has_started.subscribe().wait_for(|has_started| *has_started).await;
     }
 
@@ -125,8 +125,7 @@ impl Membership {
                 if let Err(error) = resumed {
                     tracing::error!(%error, "failed to resume the networks of containers");
                 }
-                let inactive = LocalNodeStatus::default();
-                self.environment.view.send_replace(inactive);
+                self.environment.view.send_replace(LocalNodeStatus::default());
             }
             Err(error) => {
                 let text = chain(&error);
@@ -279,7 +278,7 @@ impl Membership {
     /// Saves the identity and starts the node. Removes the identity again on errors.
     pub(crate) async fn begin(&self, start: Start) -> Result<NodeHandle, Error> {
         let environment = self.environment.clone();
-        // The swarm does not learn what happened before.
+        // The new swarm does not receive the earlier events of this machine.
         environment.events.outgoing.forget().await;
         let identity = start.identity.clone();
         let begin = start.manager.as_ref().map(|(begin, _)| begin);

@@ -77,8 +77,11 @@ fn usage() -> (Duration, libc::c_long) {
     (Duration::from_micros(micros.iter().sum::<i64>().unsigned_abs()), usage.ru_minflt)
 }
 
-/// Code that has run once would stay locked forever. Now it remains in the page cache, from which the kernel can
-/// drop it, and the next use locks it again. Kernels before 5.18 ignore this.
+/// Returns the free parts of the heap, and the pages of this program's code.
+///
+/// Code that has run once would otherwise stay locked forever. Afterwards it is only in the page
+/// cache, from which the kernel can drop it, and its next use locks it again. Kernels before 5.18
+/// keep the code locked.
 fn release() {
     unsafe extern "C" {
         static __executable_start: u8;

@@ -3,6 +3,15 @@
 //! One actor owns all of them: it collects facts ([`observe`]), decides ([`decide`]) and acts
 //! ([`act`]), one action at a time, so that a role change never interferes with leaving. Role
 //! changes do not restart the agent, and tasks keep running.
+//!
+//! For example, the promotion of a worker takes these steps:
+//!
+//! ```text
+//! fact                                         action
+//! a notice has the role manager                RenewCertificate
+//! the certificate has the role manager         StartManager
+//! the manager is a member of the Raft group    OpenControlApi
+//! ```
 
 mod act;
 mod actor;
@@ -19,6 +28,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use transport::identity::{Identity, UnlockKey};
 
+use self::act::Absence;
 use crate::Error;
 use crate::environment::Environment;
 use crate::running_manager::Bootstrap;
@@ -80,7 +90,7 @@ impl NodeHandle {
             // The settings on disk say that the manager has not written its log yet.
             let saved = actor.environment.state_dir.save_settings(&actor.settings);
             if let Err(error) = saved {
-                actor.stop(false).await;
+                actor.stop(Absence::Temporary).await;
                 return Err(error.into());
             }
         }

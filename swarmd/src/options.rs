@@ -109,6 +109,17 @@ pub enum EngineChoice {
     Given(Engine),
 }
 
+/// The parts of the daemon that an engine for containers uses.
+pub(crate) struct EngineParts<'a> {
+    pub(crate) state_dir: &'a StateDir,
+    pub(crate) images: &'a Images,
+    pub(crate) volumes: &'a VolumeStore,
+    pub(crate) engine_labels: Labels,
+    pub(crate) warnings: Vec<Finding>,
+    pub(crate) events: &'a Journal,
+    pub(crate) tasks: &'a Arc<TaskGroup>,
+}
+
 impl EngineChoice {
     /// The implementation that encrypts networks. `None` if the engine runs no containers.
     pub(crate) fn wireguard(&self) -> Option<Wireguard> {
@@ -118,15 +129,9 @@ impl EngineChoice {
         }
     }
 
-    pub(crate) fn open(
-        self,
-        state_dir: &StateDir,
-        (images, volumes): (&Images, &VolumeStore),
-        engine_labels: Labels,
-        warnings: Vec<Finding>,
-        events: &Journal,
-        tasks: &Arc<TaskGroup>,
-    ) -> Result<Engine, Error> {
+    pub(crate) fn open(self, parts: EngineParts<'_>) -> Result<Engine, Error> {
+        let EngineParts { state_dir, images, volumes, engine_labels, warnings, events, tasks } =
+            parts;
         let options = match self {
             Self::Given(engine) => return Ok(engine),
             Self::Containers {

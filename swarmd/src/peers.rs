@@ -31,7 +31,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Maximum number of concurrent requests per connection.
 const STREAMS_MAX: u32 = 16;
-/// Maximum time to connect to another node. There are other sources.
+/// Maximum time to connect to another node. It is short, because images have other sources.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for the response to a ping, which can wait behind an upload on a slow link.
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -120,7 +120,8 @@ impl manager::NodeDialer for Peers {
 async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<(), BoxError> {
     let listener = listen().await?;
     let registry: Registry = Arc::new(|peer| match peer {
-        // The managers allow removed nodes nothing.
+        // A worker does not know which nodes were removed. These obtain nothing, because the managers
+        // assign them no tasks, moves or permissions.
         PeerCertificate::Node(_) => CertificateStatus::Good,
         PeerCertificate::Client(_) => CertificateStatus::Removed,
     });
@@ -150,7 +151,7 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
 }
 
 async fn listen() -> std::io::Result<TcpListener> {
-    // The first one also accepts IPv4.
+    // A listener for IPv6 also accepts IPv4. The second attempt is for machines without IPv6.
     let all = SocketAddr::from((Ipv6Addr::UNSPECIFIED, IMAGE_PORT));
     match TcpListener::bind(all).await {
         Ok(listener) => Ok(listener),

@@ -142,8 +142,8 @@ impl Membership {
             manager::recovery(node_id, member, &System::host())
         };
         manager::raft::force_new_group(options, addr, Box::new(first)).await?;
-        // Afterward: with the old settings, the new group only has a wrong address, which the
-        // manager corrects.
+        // The settings are saved last. After a crash before that, the new group only has a wrong
+        // address, which the manager corrects.
         Ok(environment.state_dir.save_settings(settings)?)
     }
 
@@ -235,7 +235,7 @@ async fn examine(
 ) -> Result<wire::ForceNewClusterResponse, Error> {
     let search = tokio::time::timeout(SEARCH_TIMEOUT, manager.raft.responding_voters()).await;
     let group = manager.raft.current_status();
-    // A member that does not respond in time may delay the others.
+    // One silent member can delay the whole search. After a timeout, the status of the group decides.
     let responding = search.unwrap_or_else(|_| {
         let members = group.members.iter();
         let others = members.filter(|member| member.voter && member.id != group.member_id);

@@ -107,7 +107,7 @@ impl RunningManager {
             manager,
             exposed: Arc::default(),
         };
-        this.serve(&context.tls, (context.containers, context.events), listener);
+        this.serve(&context.tls, context.containers, context.events, listener);
         this.keep_keys(context.files);
         Ok(this)
     }
@@ -174,7 +174,8 @@ impl RunningManager {
     fn serve(
         &self,
         tls: &Tls,
-        (containers, events): (ContainerRouter, EventSource),
+        containers: ContainerRouter,
+        events: EventSource,
         listener: TcpListener,
     ) {
         let tasks = self.manager.tasks();
@@ -211,7 +212,7 @@ impl RunningManager {
         });
     }
 
-    /// Checks whether an address belongs to a manager.
+    /// Returns a function that checks whether an address belongs to a manager.
     fn managers_addresses(&self) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
         let status = self.manager.raft().status();
         Arc::new(move |addr| {
@@ -230,14 +231,14 @@ impl RunningManager {
         let tasks = self.manager.tasks();
         tasks.spawn_endless("closing rejected connections", async move {
             loop {
-                let concerns = match watch.next().await {
+                let has_changed_cluster = match watch.next().await {
                     Event::Resync => true,
                     Event::Commit(commit) => commit
                         .changes
                         .iter()
                         .any(|change| matches!(change.object(), Object::Cluster(_))),
                 };
-                if concerns {
+                if has_changed_cluster {
                     connections.recheck();
                     docker_connections.recheck();
                 }

@@ -310,7 +310,7 @@ mod tests {
         let first = StateDir::open(&path, &dir.path().join("run")).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
         let second = StateDir::open(&path, &dir.path().join("run")).unwrap_err();
-        assert!(matches!(&second, Error::InUse(used) if *it == path));
+        assert!(matches!(&second, Error::InUse(used) if *used == path));
         assert!(second.to_string().contains("in use"), "{second}");
         first.unlock();
         let next = StateDir::open(&path, &dir.path().join("run")).unwrap();

@@ -93,7 +93,7 @@ where
             };
             let header = |key| head.headers.get(key)?.to_str().ok();
             match (header(CONTAINER_KEY), header(NODE_KEY)) {
-                // The service ignores the key in the message then.
+                // With this header, the service ignores the key in the message.
                 (Some(container), _) => object.name = container.to_owned(),
                 (None, Some(node)) if matches!(service, "Containers" | "Builds") => {
                     object.name = node.to_owned();

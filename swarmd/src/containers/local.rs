@@ -107,8 +107,8 @@ impl LocalContainers {
     }
 }
 
-/// The error of a request that is interrupted. Services would take a canceled one for complete, and a program
-/// a part of its input too.
+/// Turns the cancellation of a request into an error. Otherwise, a service would see a normal end of
+/// the stream, and a program would mistake a part of its input for all of it.
 fn interrupted(status: Status) -> Status {
     match status.code() {
         Code::Cancelled => Status::aborted("the client has disconnected"),

@@ -26,8 +26,7 @@ impl Respond for PermittedContainers {
     ) -> Result<http::Response<Body>, Status> {
         let manager =
             request.extensions().get::<Origin>().and_then(Origin::node).map(|node| node.node_id);
-        let id = request.headers().get(PERMISSION_KEY);
-        let id = id.and_then(|id| id.to_str().ok());
+        let id = request.headers().get(PERMISSION_KEY).and_then(|id| id.to_str().ok());
         let (Some(manager), Some(id)) = (manager, id) else {
             return Err(Status::invalid_argument("only managers send requests here"));
         };
@@ -36,8 +35,6 @@ impl Respond for PermittedContainers {
             Status::permission_denied("the leader has not permitted this request: try again")
         })?;
         request.extensions_mut().insert(TasksOnly);
-        let containers = &self.containers;
-        let stop = self.stop.clone();
-        Ok(containers.respond(request, &permitted, stop).await)
+        Ok(self.containers.respond(request, &permitted, self.stop.clone()).await)
     }
 }

@@ -49,7 +49,7 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
             "{reason}: builds end, but containers keep running unless their node has failed"
         );
         let mut trailers = HeaderMap::new();
-        // The text is valid, because it is encoded.
+        // This cannot fail, because any text is encoded as a valid header.
         drop(Status::unavailable(text).add_header(&mut trailers));
         Frame::trailers(trailers)
     }

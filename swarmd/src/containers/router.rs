@@ -63,7 +63,8 @@ impl ContainerRouter {
     /// manager. All responses end with `tasks`.
     pub(crate) fn new(
         machine: &MachineApi,
-        (control, nodes): (&ControlProxy, &Peers),
+        control: &ControlProxy,
+        nodes: &Peers,
         events: &EventSource,
         tasks: &TaskGroup,
     ) -> Self {
@@ -150,7 +151,8 @@ impl ContainerRouter {
 
     async fn forward(
         &self,
-        (api, node): (ControlApi, ContainerNode),
+        api: ControlApi,
+        node: ContainerNode,
         described: ContainerRequest,
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
@@ -181,12 +183,11 @@ impl ContainerRouter {
         let permission = HeaderValue::try_from(permission)
             .map_err(|error| Status::internal(error.to_string()))?;
         headers.insert(PERMISSION_KEY, permission);
-        // They describe the connection of the user.
+        // The extensions describe the connection of the user, not the one to the node.
         *request.extensions_mut() = http::Extensions::new();
         let response =
             connection.oneshot(request).await.map_err(|error| unreachable(chain(&error)))?;
-        let stop = self.stop.clone();
-        Ok(ResponseBody::wrap(response, node.hostname, stop, guard))
+        Ok(ResponseBody::wrap(response, node.hostname, self.stop.clone(), guard))
     }
 }
 
@@ -250,12 +251,8 @@ impl ContainerRouter {
             request.extensions_mut().insert(TasksOnly);
         }
         match target.other {
-            Some(other) => self.forward(other, described, request).await,
-            None => {
-                let containers = &self.containers;
-                let stop = self.stop.clone();
-                Ok(containers.respond(request, &described, stop).await)
-            }
+            Some((api, node)) => self.forward(api, node, described, request).await,
+            None => Ok(self.containers.respond(request, &described, self.stop.clone()).await),
         }
     }
 }

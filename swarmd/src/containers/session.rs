@@ -10,7 +10,7 @@ pub(super) struct Session {
     journal: Journal,
     /// The events at its end.
     ends: Vec<Event>,
-    /// A further one if the user leaves the program with the detach keys.
+    /// An additional event if the user leaves the program with the detach keys.
     detach: Option<Event>,
     exit_code: ExitCode,
 }

@@ -69,7 +69,7 @@ impl Listener {
                 return manager;
             }
             tokio::select! {
-                // The environment has the sender.
+                // This cannot fail, because the environment owns the sender.
                 _ = current.changed() => {}
                 closed = self.socket.accept() => if closed.is_err() {
                     tokio::time::sleep(ACCEPT_RETRY).await;
@@ -104,7 +104,8 @@ impl Listener {
         let incoming = transport::tls::incoming(socket, tls, admission, manager.stopping.clone());
         let policy = policy(environment, manager.tls, manager.registry);
         api_docker::serve(parts, policy, incoming, Some(IDLE_MAX), manager.stopping).await;
-        // Sessions in containers outlive their requests, and no one would revoke them.
+        // Sessions in containers outlive their requests. Without the manager, they would stay open
+        // after the removal of their client.
         manager.connections.close_all();
         Ok(())
     }

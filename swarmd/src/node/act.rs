@@ -12,13 +12,12 @@ use worker::{ContainerPermissions, Files, VolumeMoves, Worker};
 
 use super::actor::NodeActor;
 use super::decide::Action;
-use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalError};
+use super::facts::{Certificate, ManagerState, Membership, PAUSE_MIN, RenewalCause, RenewalError};
 use super::repair;
 use crate::advertise::{self, listen};
 use crate::certificate::{self, Issued, RenewError};
 use crate::containers::PermittedContainers;
-use crate::dialer::AgentDialer;
-use crate::dialer::reachable_addr;
+use crate::dialer::{AgentDialer, reachable_addr};
 use crate::environment::blocking;
 use crate::peers::Services;
 use crate::running_manager::{Bootstrap, Context, RunningManager};
@@ -26,6 +25,14 @@ use crate::{Error, disk};
 
 /// How long a leaving manager waits for its removal from the Raft group.
 const LEAVE_GROUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether a node that stops will return.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Absence {
+    Temporary,
+    /// The node leaves the swarm, so the managers do not wait for it.
+    Permanent,
+}
 
 impl NodeActor {
     /// Carries out an action that does not end the node's life.
@@ -102,16 +109,16 @@ impl NodeActor {
         self.worker = Some(worker);
     }
 
-    pub(super) async fn stop_agent(&mut self, is_leaving: bool) {
+    pub(super) async fn stop_agent(&mut self, absence: Absence) {
         if let Some(worker) = self.worker.take() {
-            worker.stop(is_leaving).await;
+            worker.stop(absence == Absence::Permanent).await;
         }
         self.environment.connected.send_replace(false);
     }
 
     /// Connects again with the new addresses of this machine. Containers keep running.
     async fn change_address(&mut self) {
-        self.stop(false).await;
+        self.stop(Absence::Temporary).await;
         self.facts.has_agent = false;
         self.facts.has_new_address = false;
         let Some(settings) = self.new_settings.take() else {
@@ -143,8 +150,10 @@ impl NodeActor {
                 );
                 self.facts.is_removed = true;
             }
-            Err(RenewError::Unknown(reason)) => self.renewal_failed(reason, true, true),
-            Err(RenewError::NotNow(reason)) => self.renewal_failed(reason, false, true),
+            Err(RenewError::Unknown(reason)) => {
+                self.renewal_failed(reason, RenewalCause::NodeUnknown)
+            }
+            Err(RenewError::NotNow(reason)) => self.renewal_failed(reason, RenewalCause::Managers),
         }
     }
 
@@ -154,7 +163,7 @@ impl NodeActor {
         };
         match certificate::reissue_self(&identity, manager.signer()).await {
             Ok(issued) => self.adopt_issued(issued).await,
-            Err(error) => self.renewal_failed(chain(&error), false, false),
+            Err(error) => self.renewal_failed(chain(&error), RenewalCause::ThisNode),
         }
     }
 
@@ -163,23 +172,22 @@ impl NodeActor {
             self.identity().is_ok_and(|identity| identity.is_expired(Timestamp::now()));
         let mut new = certificate(&issued.identity);
         if was_expired {
-            // It has the old key. The next request is authenticated with this certificate, and
-            // replaces the key.
+            // An expired certificate is reissued for its old key. Another renewal follows at once,
+            // which the new certificate authenticates, and replaces the key.
             new.due = Timestamp::now();
         }
         if let Err(error) = self.adopt(issued.identity).await {
             let reason = format!("failed to save the new certificate: {}", chain(&error));
-            return self.renewal_failed(reason, false, false);
+            return self.renewal_failed(reason, RenewalCause::ThisNode);
         }
         tracing::info!(role = %new.role, until = %new.not_after, "certificate renewed");
         self.rejected.send_replace(None);
         self.facts.renewed(new, Timestamp::now());
     }
 
-    fn renewal_failed(&mut self, reason: String, is_unknown: bool, may_issue_own: bool) {
+    fn renewal_failed(&mut self, reason: String, cause: RenewalCause) {
         tracing::info!(reason, "failed to renew certificate, retrying");
-        let error = RenewalError { reason, is_unknown, may_issue_own };
-        self.facts.renewal_failed(error, Timestamp::now());
+        self.facts.renewal_failed(RenewalError { reason, cause }, Timestamp::now());
     }
 
     /// Adopts the trusted root CAs of the managers if they have changed.
@@ -336,22 +344,22 @@ impl NodeActor {
         }
     }
 
-    /// Stops everything except containers. With `is_leaving`, the managers do not wait for this node.
-    pub(super) async fn stop(&mut self, is_leaving: bool) {
-        self.stop_agent(is_leaving).await;
+    /// Stops everything except containers.
+    pub(super) async fn stop(&mut self, absence: Absence) {
+        self.stop_agent(absence).await;
         self.stop_manager().await;
     }
 
     /// Stops everything, removes the containers and the state of the swarm.
     pub(super) async fn erase(&mut self) -> Result<(), Error> {
-        self.stop(true).await;
+        self.stop(Absence::Permanent).await;
         self.environment.erase().await
     }
 
     /// Like [`NodeActor::erase`], but keeps a copy of the state. Returns `None` and removes nothing
     /// if that fails.
     pub(super) async fn archive_state(&mut self) -> Option<Result<(), Error>> {
-        self.stop(true).await;
+        self.stop(Absence::Permanent).await;
         let environment = self.environment.clone();
         let copied = blocking(move || Ok(environment.state_dir.archive()?)).await;
         if let Err(error) = copied {

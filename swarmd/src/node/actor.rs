@@ -16,7 +16,7 @@ use types::node::TlsInfo;
 use worker::{Announcement, NodeNotice, Worker};
 
 use super::Command;
-use super::act::certificate;
+use super::act::{Absence, certificate};
 use super::decide::{Action, decide};
 use super::facts::{Facts, Request};
 use crate::dialer::Rejection;
@@ -137,9 +137,9 @@ impl NodeActor {
             }
         };
         if self.facts.request != Some(Request::Stop) {
-            // The daemon can start another node once the channel is closed. Closed while the status is
-            // locked, so that the status neither announces this too early nor replaces that of the
-            // next node.
+            // The daemon can start another node once the channel is closed. The channel is
+            // closed while the status is locked, so that the status neither announces the end too
+            // early nor replaces the status of the next node.
             self.environment.view.send_modify(|status| {
                 commands.close();
                 *status = LocalNodeStatus::default();
@@ -165,7 +165,7 @@ impl NodeActor {
             step = match action {
                 Action::Wait(until) => Step::Wait(Some(until)),
                 Action::Stop => {
-                    self.stop(false).await;
+                    self.stop(Absence::Temporary).await;
                     return Step::Ended(Ok(()));
                 }
                 Action::DeleteState => return Step::Ended(self.erase().await),

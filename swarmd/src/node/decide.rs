@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::{NodeRole, Timestamp};
 
-use super::facts::{Attempts, Facts, ManagerState, Membership, Request};
+use super::facts::{Attempts, Facts, ManagerState, Membership, RenewalCause, Request};
 use crate::dialer::Rejection;
 use crate::error::LOCKED;
 use crate::local_status::LocalNodeState;
@@ -171,7 +171,7 @@ fn certificate_error(facts: &Facts, now: Timestamp) -> Option<String> {
         ));
     }
     match facts.rejection {
-        _ if error.is_unknown => Some(reason.clone()),
+        _ if error.cause == RenewalCause::NodeUnknown => Some(reason.clone()),
         Some(Rejection::Certificate) => {
             Some(format!("mutual TLS with the managers failed: {reason}"))
         }

@@ -108,10 +108,18 @@ pub(super) enum ManagerState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RenewalError {
     pub(super) reason: String,
+    pub(super) cause: RenewalCause,
+}
+
+/// Why a renewal has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RenewalCause {
     /// The cluster does not know the node, which a later attempt rarely changes.
-    pub(super) is_unknown: bool,
-    /// No manager renewed the certificate, and this node has not tried to issue it itself since.
-    pub(super) may_issue_own: bool,
+    NodeUnknown,
+    /// No manager has renewed the certificate, for another reason.
+    Managers,
+    /// This node has failed to issue its own certificate, or to save the new one.
+    ThisNode,
 }
 
 /// Limits how often an action is repeated. Each attempt doubles the pause before the next one,
@@ -146,7 +154,7 @@ impl Facts {
         let requested =
             self.certificate.is_some_and(|certificate| certificate.role != role || renew_now);
         if requested && !self.is_renewal_requested {
-            // A request of the managers is no repetition.
+            // A new request of the managers does not wait for the pause after earlier attempts.
             self.renewals = Attempts::default();
         }
         self.is_renewal_requested = requested;
@@ -172,7 +180,7 @@ impl Facts {
         self.is_key_exposed = false;
         self.rejection = None;
         self.renewal_error = None;
-        // The next member has another ID, unless it finds the old log.
+        // The next Raft member of this node has a new ID, unless it starts from the old log.
         if !self.has_raft_log || certificate.role == NodeRole::Worker {
             self.membership = Membership::Unknown;
         }
@@ -231,7 +239,9 @@ impl Facts {
     pub(super) fn must_issue_own(&self, now: Timestamp) -> bool {
         let is_expired = self.certificate.is_some_and(|certificate| certificate.is_expired(now));
         let is_leaderless = matches!(self.manager, ManagerState::Running { is_led: false, .. });
-        let may_issue = self.renewal_error.as_ref().is_some_and(|error| error.may_issue_own);
+        // After its own failure, the node tries the other managers first.
+        let may_issue =
+            self.renewal_error.as_ref().is_some_and(|error| error.cause != RenewalCause::ThisNode);
         is_expired && is_leaderless && may_issue
     }
 }

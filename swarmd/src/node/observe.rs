@@ -11,6 +11,7 @@ use types::Timestamp;
 use worker::NodeNotice;
 
 use super::Command;
+use super::act::Absence;
 use super::actor::{NodeActor, Response};
 use super::facts::{ManagerState, Membership};
 use crate::running_manager::RunningManager;
@@ -44,18 +45,19 @@ impl NodeActor {
         let failed = self.worker.as_ref().and_then(|worker| worker.failed().now_or_never());
         if let Some(reason) = failed {
             tracing::error!(reason, "the agent has failed; containers keep running");
-            self.stop_agent(false).await;
+            self.stop_agent(Absence::Temporary).await;
             self.facts.agent_failed(Timestamp::now());
         }
-        if (self.manager.as_ref()).is_some_and(|manager| *manager.settled().borrow()) {
+        if self.manager.as_ref().is_some_and(|manager| *manager.settled().borrow()) {
             self.facts.membership = Membership::Member;
         }
-        // A manager that was replaced is still a member of its old group, so this has the last word.
+        // A manager that was replaced is still a member of its old group, so the announcements must
+        // be able to override the membership that was set above.
         self.observe_announcements();
         let Some(manager) = &self.manager else {
             return;
         };
-        // Also if one of its background tasks has failed.
+        // A manager is also over if one of its background tasks has failed.
         let condition = manager.over().now_or_never();
         let status = manager.member().raft().current_status();
         let is_open = matches!(self.facts.manager, ManagerState::Running { is_open: true, .. });

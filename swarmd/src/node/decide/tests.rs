@@ -47,8 +47,8 @@ fn expired(facts: &mut Facts) {
     }
 }
 
-fn failed_renewal(may_issue_own: bool) -> RenewalError {
-    RenewalError { reason: "no manager answers".to_owned(), is_unknown: false, may_issue_own }
+fn failed_renewal(cause: RenewalCause) -> RenewalError {
+    RenewalError { reason: "no manager answers".to_owned(), cause }
 }
 
 /// Compares actions and status, after a second without other events.
@@ -121,7 +121,7 @@ fn restart() {
     check(expired.clone(), &[RenewCertificate], Pending);
     let failed = after(expired, |facts| {
         let now = NOW.plus(Duration::from_secs(1));
-        facts.renewal_failed(failed_renewal(true), now);
+        facts.renewal_failed(failed_renewal(RenewalCause::Managers), now);
     });
     check(failed, &[StartManager, StartAgent], Error);
 }
@@ -188,13 +188,13 @@ fn removed_from_the_cluster() {
     let rejected = after(worker(), |facts| facts.rejection = Some(Rejection::Node));
     check(rejected.clone(), &[RenewCertificate], Active);
     let unconfirmed = after(rejected, |facts| {
-        facts.renewal_failed(failed_renewal(true), NOW);
+        facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW);
     });
     check(unconfirmed.clone(), &[RenewCertificate], Error);
     let removed = after(unconfirmed, |facts| facts.is_removed = true);
     check(removed, &[ArchiveState], Error);
     let unknown = after(worker(), |facts| {
-        let error = RenewalError { is_unknown: true, ..failed_renewal(true) };
+        let error = failed_renewal(RenewalCause::NodeUnknown);
         facts.renewal_failed(error, NOW);
     });
     check(unknown, &[], Error);
@@ -205,7 +205,8 @@ fn certificate_due_or_expired() {
     let due = after(worker(), |facts| facts.certificate.as_mut().unwrap().due = NOW);
     check(due.clone(), &[RenewCertificate], Active);
     // Until it expires, users need not know.
-    let failed = after(due, |facts| facts.renewal_failed(failed_renewal(true), NOW));
+    let failed =
+        after(due, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     check(failed.clone(), &[RenewCertificate], Active);
     check(after(failed, expired), &[RenewCertificate], Error);
 }
@@ -214,7 +215,8 @@ fn certificate_due_or_expired() {
 fn certificate_refused_by_the_managers() {
     let refused = after(worker(), |facts| facts.rejection = Some(Rejection::Certificate));
     check(refused.clone(), &[RenewCertificate], Active);
-    let failed = after(refused, |facts| facts.renewal_failed(failed_renewal(true), NOW));
+    let failed =
+        after(refused, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     let (_, text) = status(&failed, NOW);
     assert!(text.starts_with("mutual TLS"), "{text}");
     let renewed = after(failed, |facts| facts.renewed(certificate(NodeRole::Worker), NOW));
@@ -248,11 +250,13 @@ fn leader_lost() {
     // Without a leader no other manager can renew the certificate.
     let expired = after(leaderless, expired);
     check(expired.clone(), &[RenewCertificate], Active);
-    let failed = after(expired, |facts| facts.renewal_failed(failed_renewal(true), NOW));
+    let failed =
+        after(expired, |facts| facts.renewal_failed(failed_renewal(RenewalCause::Managers), NOW));
     check(failed.clone(), &[IssueOwnCertificate], Error);
     let led = after(failed.clone(), |facts| facts.manager = running(true));
     check(led, &[RenewCertificate], Error);
-    let failed_again = after(failed, |facts| facts.renewal_failed(failed_renewal(false), NOW));
+    let failed_again =
+        after(failed, |facts| facts.renewal_failed(failed_renewal(RenewalCause::ThisNode), NOW));
     check(failed_again, &[RenewCertificate], Error);
 }
 
@@ -321,7 +325,8 @@ fn no_action_repeats_without_pause() {
         // Renewals fail.
         let count = repeat(after(start.clone(), expired), |facts, action, now| {
             let is_renewal = matches!(action, RenewCertificate);
-            facts.renewal_failed(failed_renewal(is_renewal), now);
+            let cause = if is_renewal { RenewalCause::Managers } else { RenewalCause::ThisNode };
+            facts.renewal_failed(failed_renewal(cause), now);
         });
         assert!((100..max).contains(&count), "{role}: {count}");
         // Renewals succeed, but the managers reject the new certificate too.

@@ -1,4 +1,11 @@
 //! Keeps other users of the machine, and other pages in the browser, away from the dashboard.
+//!
+//! The printed address contains a random token, which the browser exchanges for a cookie:
+//!
+//! ```text
+//! GET /?token=TOKEN    sets the cookie for the random path /BASE/, and redirects there
+//! GET /BASE/nodes      needs the cookie, a loopback host, and no other origin
+//! ```
 
 use http::{HeaderMap, Method, Uri};
 use subtle::ConstantTimeEq as _;
@@ -17,9 +24,9 @@ pub(crate) struct Access {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict<'a> {
-    /// The printed address.
+    /// The request is for the address with the token, and receives the cookie.
     Login,
-    /// With the path below the base.
+    /// The request has the cookie. Contains its path below the base.
     Permitted(&'a str),
     Refused(&'static str),
 }
@@ -47,7 +54,7 @@ impl Access {
         let header =
             |name: &str| headers.get(name).map(|header| String::from_utf8_lossy(header.as_bytes()));
         let is_token = |text: &str| bool::from(text.as_bytes().ct_eq(self.token.as_bytes()));
-        // A tunnel can have any port.
+        // The port is not checked, because the user may connect through a tunnel with another one.
         let host = header("host").unwrap_or_default();
         if !matches!(host.split(':').next(), Some("127.0.0.1" | "localhost")) {
             return Verdict::Refused("The host must be 127.0.0.1 or localhost.");

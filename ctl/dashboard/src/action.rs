@@ -19,7 +19,7 @@ pub enum Verb {
     UpdateConfig,
 }
 
-/// Each verb with its key in requests, its label, and its command.
+/// Each verb with its key in requests, its label, and its command, in the order of the enum.
 const VERBS: [(Verb, &str, &str, &str); 12] = [
     (Verb::Scale, "scale", "Scale", "service scale"),
     (Verb::Restart, "restart", "Restart", "service update --force"),
@@ -38,18 +38,20 @@ const VERBS: [(Verb, &str, &str, &str); 12] = [
 impl Verb {
     pub(crate) fn of(query: &str) -> Result<Self, String> {
         let key = parameter(query, "verb");
-        let found = VERBS.iter().find(|row| row.1 == key).map(|row| row.0);
+        let found = VERBS.iter().find(|(_, known, ..)| *known == key).map(|(verb, ..)| *verb);
         found.ok_or_else(|| {
-            format!("invalid verb {key:?}: use one of {}", VERBS.map(|row| row.1).join(", "))
+            format!("invalid verb {key:?}: use one of {}", VERBS.map(|(_, key, ..)| key).join(", "))
         })
     }
 
     pub(crate) fn key(self) -> &'static str {
-        VERBS[self as usize].1
+        let (_, key, ..) = VERBS[self as usize];
+        key
     }
 
     pub(crate) fn label(self) -> &'static str {
-        VERBS[self as usize].2
+        let (_, _, label, _) = VERBS[self as usize];
+        label
     }
 
     pub(crate) fn creates(self) -> bool {
@@ -95,7 +97,7 @@ impl Action {
 
     /// The arguments of `swarmctl` that do the same.
     pub(crate) fn command(&self) -> String {
-        let start = VERBS[self.verb as usize].3;
+        let (.., start) = VERBS[self.verb as usize];
         let name = quote(&self.name);
         match (self.verb, self.number) {
             (Verb::Scale, Some(number)) => format!("{start} {name}={number}"),
@@ -107,7 +109,8 @@ impl Action {
         }
     }
 
-    /// Differs once the action would mean something else: a second rollback restores the bad version.
+    /// Identifies the deployments and trial steps on which the action is based. The server refuses
+    /// the action if they have changed since its plan: a second rollback would restore the bad version.
     pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
         let services = swarm.services.iter().filter(|service| match self.verb {
             Verb::RollBack | Verb::Promote => service.name() == self.name,

@@ -13,7 +13,7 @@ pub(crate) enum Page {
     Nodes,
     Node(NodeId),
     Containers,
-    /// One of the daemon's machine.
+    /// A container on the machine of the daemon.
     Container(String),
     Routes,
     Volumes,
@@ -33,6 +33,7 @@ pub(crate) enum Tab {
 
 impl Page {
     pub(crate) fn parse(path: &str) -> Self {
+        // Each segment is decoded like the value of a parameter without a name.
         let decoded: Vec<_> = path
             .split_terminator('/')
             .map(|segment| parameter(&format!("={segment}"), ""))
@@ -70,7 +71,7 @@ pub(crate) fn of(kind: &str, name: &str) -> String {
     format!("{kind}/{}", form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>())
 }
 
-/// Empty if it is missing.
+/// The decoded value of a parameter in a query. Empty if the parameter is missing.
 pub(crate) fn parameter(query: &str, name: &str) -> String {
     let found = form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name);
     found.unwrap_or_default().1.into_owned()

@@ -20,10 +20,10 @@ pub trait Backend {
     /// A cheap call that shows changes. It connects again after a failure.
     fn pulse(&self) -> Call<'_, Pulse>;
     fn snapshot(&self) -> Call<'_, Snapshot>;
-    /// The checks of `doctor` that make all nodes work.
+    /// The checks of `doctor` that cause work on all nodes.
     fn examine(&self) -> Call<'_, Findings>;
     fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine>;
-    /// Oldest first.
+    /// The deployments of a service or stack, oldest first.
     fn history(&self, of: Of) -> Call<'_, Vec<Deployment>>;
     fn statistics(
         &self,
@@ -31,7 +31,7 @@ pub trait Backend {
         period: Duration,
     ) -> Call<'_, Feed<WatchStatisticsResponse>>;
     fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>>;
-    /// Those of the last day, and all that follow.
+    /// The events of the last day, and all that follow.
     fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>>;
     fn plan(&self, action: Action) -> Call<'_, ChangePlan>;
     /// `content` is that of a secret or config.

@@ -9,7 +9,8 @@ use crate::address::parameter;
 use crate::parts::{Tone, badge, command, differences, prose, table};
 use crate::snapshot::Snapshot;
 
-/// The fields for content have no name, so only the confirmation sends it.
+/// The fields for the content of a secret or config have no name, so that requests for a plan omit
+/// the content. Only the confirmation sends it.
 pub(crate) fn form(
     swarm: &Snapshot,
     verb: Verb,

@@ -18,15 +18,17 @@ use crate::source::{RETRY_PAUSE, Source, limited};
 pub(crate) const LINES_MAX: usize = 300;
 const LINE_BYTES_MAX: usize = 2000;
 
-/// Each list of another node needs a connection to it.
+/// Intervals for reading the containers and volumes of a machine. Each read of another node needs a
+/// new connection.
 const OTHER_MACHINE_PERIOD: Duration = Duration::from_secs(15);
 const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
 
+/// A feed that a page needs. Without a node, it concerns the machine of the daemon.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Need {
     Statistics(Option<NodeId>),
     Machine(Option<NodeId>),
-    /// With a number that differs after each change.
+    /// The number differs after each change of the services, so that the feed starts again.
     History(Of, u64),
     Logs(LogSource),
     Events {
@@ -35,9 +37,10 @@ pub(crate) enum Need {
     Examination,
 }
 
+/// The data that the feeds of one page have received.
 #[derive(Default)]
 pub(crate) struct Feeds {
-    /// In lower case.
+    /// The text that the user searches for, in lower case.
     pub(crate) filter: String,
     /// The number of earlier lines to read from each task.
     pub(crate) tail: u64,
@@ -90,8 +93,13 @@ impl Feeds {
         }
     }
 
-    /// Notes the success of a feed.
-    pub(crate) fn changed(&mut self, need: &Need) -> &mut Self {
+    /// Removes the problem and the lists of a feed that was stopped.
+    pub(crate) fn forget(&mut self, need: &Need) {
+        self.changed(need).machines.retain(|node, _| *need != Need::Machine(*node));
+    }
+
+    /// Marks the feeds as changed by one of them, whose earlier problem is removed.
+    fn changed(&mut self, need: &Need) -> &mut Self {
         self.problems.retain(|(known, _)| known != need);
         self.has_changed = true;
         self
@@ -99,7 +107,7 @@ impl Feeds {
 }
 
 impl Need {
-    /// Never returns.
+    /// Writes the data to `feeds`, and tries again after errors. Never returns.
     pub(crate) async fn supply(self, source: &Source, feeds: &RefCell<Feeds>) {
         let mut retry_pause = RETRY_PAUSE;
         loop {
@@ -114,7 +122,7 @@ impl Need {
         }
     }
 
-    /// Returns the time until it is due again.
+    /// Reads the data once, or until its stream ends. Returns the pause before the next read.
     async fn read(&self, source: &Source, feeds: &RefCell<Feeds>) -> Result<Duration, String> {
         let backend = &source.backend;
         let changed = || std::cell::RefMut::map(feeds.borrow_mut(), |feeds| feeds.changed(self));
@@ -158,7 +166,7 @@ impl Need {
             }
             Self::Examination => {
                 source.wants_examination.notify_one();
-                // It is in the audit log, so an open page does not repeat it.
+                // Each examination is recorded in the audit log, so an open page does not repeat it.
                 std::future::pending::<()>().await;
             }
         }
@@ -179,7 +187,7 @@ mod tests {
             ..LogLine::default()
         };
         feeds.add_lines((0..2000).rev().map(line).collect());
-        assert!(feeds.lines.iter().map(|line| line.1.timestamp).eq((1400..2000).step_by(2)));
-        assert!(feeds.lines.iter().all(|line| line.1.line.ends_with("…".as_bytes())));
+        assert!(feeds.lines.iter().map(|(_, line)| line.timestamp).eq((1400..2000).step_by(2)));
+        assert!(feeds.lines.iter().all(|(_, line)| line.line.ends_with("…".as_bytes())));
     }
 }

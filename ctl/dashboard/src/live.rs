@@ -1,12 +1,23 @@
 //! The stream of an open page: runs its feeds, and sends its HTML whenever that differs.
+//!
+//! A page is rendered from the snapshot of the swarm, which all pages share, and from its own feeds.
+//! The snapshot determines which feeds the page needs. For example, on the page of a service:
+//!
+//! ```text
+//! event                            reaction
+//! a snapshot has a task on n2      start the feed for the statistics of n2, and render at once
+//! that feed receives counters      mark the feeds as changed
+//! the next frame is due            render, because the feeds have changed
+//! a snapshot has no task on n2     stop the feed, and render at once
+//! ```
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::future::{AbortHandle, abortable};
+use futures::future::{AbortHandle, Abortable, LocalBoxFuture, abortable};
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use types::Timestamp;
@@ -17,12 +28,15 @@ use crate::source::{Source, State};
 use crate::view::View;
 use crate::{meter, pages};
 
-/// Least time between two updates by feeds.
+/// Shortest time between two updates that feeds cause.
 const FRAME: Duration = Duration::from_millis(250);
 
-/// The number of earlier lines in which a filter searches, shared by the running tasks.
+/// The numbers of earlier log lines that a page reads from all running tasks together, without and
+/// with a filter.
+const UNFILTERED_LINES: usize = 10 * LINES_MAX;
 const SEARCHED_LINES: usize = 20_000;
 
+/// Calls `read` with the current input of a page.
 pub(crate) fn with_view<T>(
     source: &Source,
     state: &State,
@@ -42,59 +56,99 @@ pub(crate) fn with_view<T>(
     })
 }
 
-/// Never returns. A slow browser only receives the newest `html`.
+/// Keeps `html` up to date, and never returns. A slow browser only receives the newest version.
 pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::Sender<String>) {
     let feeds = RefCell::new(Feeds::new(filter));
+    let mut open = OpenPage {
+        source,
+        page,
+        feeds: &feeds,
+        earlier_lines: if filter.is_empty() { UNFILTERED_LINES } else { SEARCHED_LINES },
+        supplies: FuturesUnordered::new(),
+        running: Vec::new(),
+    };
     let mut states = source.subscribe().await;
-    let mut supplies = FuturesUnordered::new();
-    let mut running = Vec::<(Need, AbortHandle)>::new();
     let mut frames = interval(FRAME);
-    let mut shown = Rc::default();
-    let mut sample_at = Instant::now();
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut shown_snapshot = Rc::default();
+    let mut next_sample = Instant::now();
     loop {
-        let is_frame = tokio::select! {
+        let is_frame_due = tokio::select! {
             _ = frames.tick() => true,
             Ok(()) = states.changed() => false,
-            Some(_) = supplies.next() => continue,
+            // Polling runs the feeds. A feed only ends after it was aborted.
+            Some(_) = open.supplies.next() => continue,
         };
         let state = states.borrow().clone();
-        let mut data = feeds.borrow_mut();
-        let is_new = !Rc::ptr_eq(&shown, &state.swarm);
-        if is_new {
-            let (needs, tasks) = with_view(source, &state, &page, &data, |view| {
-                (view.needs(), view.tasks().iter().filter(|task| view.swarm.runs(task)).count())
-            });
-            let tasks = if matches!(page, Page::Container(_)) { 1 } else { tasks.max(1) };
-            data.tail = (if filter.is_empty() { 10 * LINES_MAX } else { SEARCHED_LINES })
-                .div_ceil(tasks) as u64;
-            for (need, supply) in running.extract_if(.., |(need, _)| !needs.contains(need)) {
-                supply.abort();
-                data.changed(&need).machines.retain(|node, _| need != Need::Machine(*node));
-            }
-            for need in needs {
-                if running.iter().all(|(known, _)| *known != need) {
-                    let (supply, handle) = abortable(need.clone().supply(source, &feeds));
-                    supplies.push(supply);
-                    running.push((need, handle));
-                }
-            }
+        let is_new_snapshot = !Rc::ptr_eq(&shown_snapshot, &state.swarm);
+        if is_new_snapshot {
+            open.divide_earlier_lines(&state);
+            open.start_and_stop_feeds(&state);
         }
-        // This also advances the times on the page, and its banner.
-        if sample_at <= Instant::now() {
-            let keys = with_view(source, &state, &page, &data, |view| view.measured());
-            data.meter.sample(
-                |key| keys.as_ref().is_none_or(|keys| keys.contains(key)),
-                Timestamp::now(),
-            );
-            sample_at = Instant::now() + meter::PERIOD / 2;
-            data.has_changed = true;
+        if next_sample <= Instant::now() {
+            open.sample_load(&state);
+            next_sample = Instant::now() + meter::PERIOD / 2;
         }
-        if is_new || (is_frame && data.has_changed) {
-            let new = with_view(source, &state, &page, &data, pages::live).0;
+        if is_new_snapshot || (is_frame_due && feeds.borrow().has_changed) {
+            let new = open.read(&state, pages::live).into_string();
             html.send_if_modified(|old| std::mem::replace(old, new) != *old);
-            shown = state.swarm;
-            data.has_changed = false;
+            shown_snapshot = state.swarm;
+            feeds.borrow_mut().has_changed = false;
         }
+    }
+}
+
+/// A page with its running feeds.
+struct OpenPage<'a> {
+    source: &'a Source,
+    page: Page,
+    feeds: &'a RefCell<Feeds>,
+    /// The number of earlier log lines to read from all tasks together.
+    earlier_lines: usize,
+    /// The futures that write to `feeds`.
+    supplies: FuturesUnordered<Abortable<LocalBoxFuture<'a, ()>>>,
+    /// The need that each of these futures supplies.
+    running: Vec<(Need, AbortHandle)>,
+}
+
+impl OpenPage<'_> {
+    fn read<T>(&self, state: &State, read: impl FnOnce(&View<'_>) -> T) -> T {
+        with_view(self.source, state, &self.page, &self.feeds.borrow(), read)
+    }
+
+    /// Gives each running task of the page an equal share of the earlier log lines.
+    fn divide_earlier_lines(&self, state: &State) {
+        let tasks = self.read(state, |view| match view.page {
+            Page::Container(_) => 1,
+            _ => view.tasks().iter().filter(|task| view.swarm.runs(task)).count(),
+        });
+        self.feeds.borrow_mut().tail = self.earlier_lines.div_ceil(tasks.max(1)) as u64;
+    }
+
+    /// Makes the running feeds match those that the page needs for this snapshot.
+    fn start_and_stop_feeds(&mut self, state: &State) {
+        let needs = self.read(state, |view| view.needs());
+        for (need, handle) in self.running.extract_if(.., |(need, _)| !needs.contains(need)) {
+            handle.abort();
+            self.feeds.borrow_mut().forget(&need);
+        }
+        for need in needs {
+            if self.running.iter().all(|(running, _)| *running != need) {
+                let supply = need.clone().supply(self.source, self.feeds).boxed_local();
+                let (supply, handle) = abortable(supply);
+                self.supplies.push(supply);
+                self.running.push((need, handle));
+            }
+        }
+    }
+
+    /// Adds a point to the charts. The update that follows also advances the times on the page, and
+    /// its banner.
+    fn sample_load(&self, state: &State) {
+        let measured = self.read(state, |view| view.measured());
+        let is_measured = |key: &str| measured.as_ref().is_none_or(|keys| keys.contains(key));
+        let mut feeds = self.feeds.borrow_mut();
+        feeds.meter.sample(is_measured, Timestamp::now());
+        feeds.has_changed = true;
     }
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 use proto::containers::WatchStatisticsResponse;
 use types::{NodeId, Timestamp};
 
+/// Interval of the measurements of each node.
 pub(crate) const PERIOD: Duration = Duration::from_secs(2);
 
 /// A node without a measurement for this time is not counted.
 const AGE_MAX: Duration = Duration::from_secs(7);
 
-/// Beyond this, neighbors are merged.
+/// When the course has this many points, each pair of neighbors is merged into one.
 const POINTS_MAX: usize = 300;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -39,6 +40,7 @@ pub(crate) struct Meter {
     nodes: HashMap<Option<NodeId>, Reading>,
     /// Each point has the peaks of its period.
     pub(crate) course: Vec<(Timestamp, Load)>,
+    /// How often the course was halved. Each point covers two to the power of this many samples.
     merges: u32,
     samples: u64,
     pub(crate) latest: Option<Load>,
@@ -47,7 +49,7 @@ pub(crate) struct Meter {
 struct Reading {
     at: Timestamp,
     counters: WatchStatisticsResponse,
-    /// By name of the container, or ID of the routed service. They need two measurements.
+    /// By name of the container, or ID of the routed service. `None` until the second measurement.
     rates: Option<Vec<(String, Load)>>,
 }
 
@@ -74,7 +76,7 @@ impl Meter {
         self.nodes.retain(|_, node| now.since(node.at) < AGE_MAX);
         let mut rates = self.nodes.values().filter_map(|node| node.rates.as_ref()).peekable();
         self.latest =
-            rates.peek().is_some().then(|| sum(rates.flatten().filter(|rate| selects(&rate.0))));
+            rates.peek().is_some().then(|| sum(rates.flatten().filter(|(key, _)| selects(key))));
         let Some(load) = self.latest else { return };
         match self.course.last_mut().filter(|_| !self.samples.is_multiple_of(1 << self.merges)) {
             Some((_, peak)) => *peak = peak.zip(load, f64::max),
@@ -85,7 +87,11 @@ impl Meter {
             self.course = self
                 .course
                 .chunks(2)
-                .map(|chunk| (chunk[0].0, chunk[0].1.zip(chunk[1].1, f64::max)))
+                .map(|pair| {
+                    let (start, first) = pair[0];
+                    let (_, second) = pair[1];
+                    (start, first.zip(second, f64::max))
+                })
                 .collect();
             self.merges += 1;
         }
@@ -164,7 +170,7 @@ mod tests {
         );
         assert!(
             meter.course.len() < POINTS_MAX
-                && meter.course.iter().any(|sample| sample.1.bytes > 0.0)
+                && meter.course.iter().any(|(_, load)| load.bytes > 0.0)
         );
         meter.sample(|_| true, Timestamp::from_secs(90_000));
         assert_eq!(meter.latest, None);

@@ -62,7 +62,7 @@ pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
     }
 }
 
-/// The part that changes.
+/// The part of a page that is replaced while the page is open.
 pub(crate) fn live(view: &View<'_>) -> Markup {
     let entries = MENU.iter().filter(|(address, _, needs_swarm)| {
         (view.swarm.is_swarm() || !needs_swarm) && !(view.swarm.is_reader && *address == "audit")
@@ -85,6 +85,7 @@ pub(crate) fn live(view: &View<'_>) -> Markup {
     }
 }
 
+/// The title of the entry in the menu to which a page belongs.
 fn entry(page: &Page) -> &'static str {
     match page {
         Page::Overview => "Overview",
@@ -213,7 +214,7 @@ fn containers(view: &View<'_>) -> Option<Markup> {
 
 fn sections<const N: usize>(all: [(&str, Option<Markup>); N]) -> Option<Markup> {
     all.iter()
-        .any(|entry| entry.1.is_some())
+        .any(|(_, table)| table.is_some())
         .then(|| html! { @for (title, table) in all { (section(title, table)) } })
 }
 

@@ -55,14 +55,19 @@ pub(crate) fn image(image: &str) -> Markup {
 
 /// A message whose commands are in backticks.
 pub(crate) fn prose(text: &str) -> Markup {
+    prose_with(text, str::to_owned)
+}
+
+/// Like [`prose`], and shows each command as `adapt` returns it.
+pub(crate) fn prose_with(text: &str, adapt: impl Fn(&str) -> String) -> Markup {
     html! {
         @for (index, part) in text.split('`').enumerate() {
-            @if index % 2 == 1 { code { (part) } } @else { (part) }
+            @if index % 2 == 1 { code { (adapt(part)) } } @else { (part) }
         }
     }
 }
 
-/// Readers see nothing.
+/// A button that opens the plan of an action. Users with the role reader see no buttons.
 pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str, number: Option<u64>) -> Markup {
     let action = Action { verb, name: name.to_owned(), number };
     html! {
@@ -87,7 +92,7 @@ pub(crate) fn shell(swarm: &Snapshot, container: &str) -> Markup {
     html! { @if !swarm.is_reader { button.small data-copy=(line) title=(line) { "Copy exec" } } }
 }
 
-/// `None` without items. Long lists are cut.
+/// A table with a row for each of the first items. `None` without items.
 pub(crate) fn table<T>(
     columns: &[&str],
     items: impl IntoIterator<Item = T>,
@@ -114,7 +119,7 @@ pub(crate) fn section(title: &str, content: Option<Markup>) -> Markup {
     html! { section { @if let Some(content) = content { h2 { (title) } (content) } } }
 }
 
-/// Omits empty values.
+/// A list of names and values, without the empty values.
 pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! {
         dl.facts {

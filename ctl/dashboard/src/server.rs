@@ -32,12 +32,15 @@ use crate::source::{RETRY_PAUSE, Source, limited};
 use crate::{dialog, live, pages};
 
 const CONNECTIONS_MAX: usize = 256;
+/// Time limit for the headers of a request.
 const HEADERS_MAX: Duration = Duration::from_secs(10);
 
-/// Above the limit of the cluster, which then reports the error.
+/// Maximum size of a secret or config in a request. It exceeds the limits of the cluster, so that
+/// users usually receive the error of the cluster.
 const CONTENT_BYTES_MAX: usize = 2 << 20;
 
-/// Browsers open six connections to a server. Beyond this, the oldest page pauses until it is used again.
+/// Maximum number of pages with live updates, because browsers open only six connections to a server.
+/// With more pages, the oldest one pauses until it is used again.
 const STREAMS_MAX: usize = 4;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -51,7 +54,7 @@ pub struct Server {
     listener: TcpListener,
     access: Access,
     source: Rc<Source>,
-    /// Each stream ends with its sender. Oldest first.
+    /// One sender for each page with live updates, oldest first. Dropping it ends the updates.
     streams: RefCell<VecDeque<oneshot::Sender<()>>>,
 }
 

@@ -13,7 +13,7 @@ use types::{Config, Node, NodeId, Secret, Service, Task, TaskState};
 /// Problems, each with the name of its node, service or host.
 pub type Findings = Vec<(String, Finding)>;
 
-/// It has no nodes unless the daemon is a manager.
+/// The objects of the swarm at one time. There are no nodes unless the daemon is a manager.
 #[derive(Default)]
 pub struct Snapshot {
     /// The context or socket, for the header.
@@ -124,7 +124,7 @@ impl Snapshot {
         nodes
     }
 
-    /// Whether its last status is all that is known, because its node is down.
+    /// Whether the status of a task may be outdated, because its node is down.
     pub(crate) fn is_lost(&self, task: &Task) -> bool {
         !task.status.state.is_terminal()
             && self.node_of(task).is_some_and(|node| node.node.status.state == NodeState::Down)

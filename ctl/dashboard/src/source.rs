@@ -16,7 +16,8 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
 const CALL_MAX: Duration = Duration::from_secs(30);
 
-/// Some facts, such as a late certificate, change no version.
+/// Age at which a snapshot is read again although its version is current. Some facts, such as a late
+/// certificate, do not change the version.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_mins(1);
 
 /// Time without a response after which data counts as old.
@@ -88,7 +89,7 @@ impl Source {
         tokio::join!(self.follow(), self.examine_on_request());
     }
 
-    /// It continues if the user opens another page meanwhile.
+    /// Runs the examinations that pages request, so that they continue if the user leaves the page.
     async fn examine_on_request(&self) {
         loop {
             self.wants_examination.notified().await;
@@ -96,8 +97,8 @@ impl Source {
                 .examination
                 .borrow()
                 .as_ref()
-                .filter(|examination| examination.1.is_ok())
-                .map(|examination| examination.0);
+                .filter(|(_, findings)| findings.is_ok())
+                .map(|(at, _)| *at);
             if last.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
                 self.examine().await;
             }
@@ -129,7 +130,7 @@ impl Source {
         }
     }
 
-    /// `known` has the version and the time of the last snapshot.
+    /// Reads a new snapshot if the last one is outdated. `known` has its version and time.
     async fn refresh(&self, known: &mut Option<(u64, Instant)>) -> Result<(), String> {
         let pulse = limited(self.backend.pulse()).await?;
         // Without a quorum, the version stays while the problems change.

@@ -50,7 +50,7 @@ impl<'a> View<'a> {
         tasks.collect()
     }
 
-    /// The keys of the meter that its charts add up; `None` for all.
+    /// The keys of the meter that the charts of the page add up; `None` for all.
     pub(crate) fn measured(&self) -> Option<HashSet<String>> {
         match self.page {
             Page::Container(name) => Some([name.clone()].into()),
@@ -63,7 +63,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The nodes with its proxies and tasks, in this order.
+    /// The nodes that run tasks of the page, or proxies for its routes. Those with a proxy come first.
     pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
         let is_routed = self.services().iter().any(|service| service.service.spec.has_routes());
         let busy: BTreeSet<_> = self
@@ -135,7 +135,7 @@ impl<'a> View<'a> {
                 .collect(),
             _ => vec![],
         };
-        // Each refusal would be in the audit log.
+        // Readers may not make these calls, and each refusal would be recorded in the audit log.
         needs.retain(|need| {
             !swarm.is_reader
                 || !matches!(

@@ -7,6 +7,11 @@ use crate::meter::Load;
 use crate::parts::clock;
 use crate::view::View;
 
+/// The charts of processor and memory.
+pub(super) fn without_requests(view: &View<'_>) -> Markup {
+    all(view, false)
+}
+
 pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
     html! {
         .charts {
@@ -20,7 +25,7 @@ pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
     }
 }
 
-/// `top_min` keeps noise small.
+/// A chart of 300 by 60 units. Its scale reaches at least `top_min`, so that noise stays small.
 fn chart(
     view: &View<'_>,
     title: &str,
@@ -29,9 +34,9 @@ fn chart(
     text: fn(f64) -> String,
 ) -> Markup {
     let meter = &view.feeds.meter;
-    let peak = meter.course.iter().map(|sample| value(&sample.1)).fold(0.0, f64::max);
+    let peak = meter.course.iter().map(|(_, load)| value(load)).fold(0.0, f64::max);
     let [start, end] = [meter.course.first(), meter.course.last()]
-        .map(|sample| sample.map(|sample| sample.0).unwrap_or_default());
+        .map(|sample| sample.map(|(at, _)| *at).unwrap_or_default());
     let points: String = meter
         .course
         .iter()

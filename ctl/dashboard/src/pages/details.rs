@@ -18,10 +18,11 @@ use crate::view::{NODES_MAX, View};
 pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
     let services =
         html! { (section("Services", lists::services(view))) (section("Jobs", lists::jobs(view))) };
+    // A stack without services does not exist.
     view.services().first()?;
     Some(html! {
         header { h1 { (name) } (button(view.swarm, Verb::RollBackStack, name, None)) }
-        (tabs(view, ("stacks", name, Verb::RollBackStack), tab, &services))
+        (tabs(view, "stacks", name, Verb::RollBackStack, tab, &services))
     })
 }
 
@@ -55,14 +56,16 @@ pub(super) fn service(view: &View<'_>, shown: &ServiceView, tab: Tab) -> Markup 
             @if service.previous_spec.is_some() { (button(Verb::RollBack, None)) }
         }
         (details)
-        (tabs(view, ("services", shown.name(), Verb::RollBack), tab, &Markup::default()))
+        (tabs(view, "services", shown.name(), Verb::RollBack, tab, &Markup::default()))
         (section("Labels", (tab == Tab::Tasks && !spec.labels.is_empty()).then(|| labels(&spec.labels))))
     }
 }
 
 fn tabs(
     view: &View<'_>,
-    (kind, name, rollback): (&str, &str, Verb),
+    kind: &str,
+    name: &str,
+    rollback: Verb,
     tab: Tab,
     above_tasks: &Markup,
 ) -> Markup {
@@ -175,7 +178,7 @@ pub(super) fn node(view: &View<'_>, shown: &NodeView) -> Markup {
             @if node.spec.availability != Availability::Drain { (button(Verb::Drain)) }
         }
         (details)
-        (findings(view, |used| used == name))
+        (findings(view, |subject| subject == name))
         (charts::all(view, shown.has_proxy && !view.swarm.routes.is_empty()))
         (section("Tasks", lists::tasks(view)))
         (section("Containers without a service", machine::containers(view)))

@@ -46,7 +46,7 @@ pub(super) fn stacks(view: &View<'_>) -> Option<Markup> {
     })
 }
 
-/// Its routes and published ports.
+/// The routes and published ports of a service.
 pub(super) fn endpoints(view: &ServiceView) -> String {
     let ports =
         view.service.endpoint.ports.iter().map(|port| {
@@ -147,7 +147,7 @@ pub(super) fn nodes(view: &View<'_>) -> Option<Markup> {
                 td { (states::role(node)) }
                 td { (counts.get(&Some(node.node.id)).unwrap_or(&0)) }
                 td { (address) }
-                td { @if let Some(node) = &node.node.description { (node.engine_version) } }
+                td { @if let Some(machine) = &node.node.description { (machine.engine_version) } }
                 td.wide { (labels(&node.node.spec.labels)) }
             } }
         },

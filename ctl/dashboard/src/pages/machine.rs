@@ -84,7 +84,7 @@ pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
     Some(html! {
         header { h1 { (name) (state(container)) } (shell(view.swarm, name)) }
         (details)
-        (charts::all(view, false))
+        (charts::without_requests(view))
         h2 { "Logs" }
         (streams::logs(view))
     })
@@ -128,8 +128,8 @@ pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
         |(node, volume)| {
             let mounts = mounts.get(&Some(node.node.id)).into_iter().flatten();
             let users: BTreeSet<_> = mounts
-                .filter(|mount| can_name(mount.0, &volume.name))
-                .map(|mount| mount.1)
+                .filter(|(source, _)| can_name(source, &volume.name))
+                .map(|(_, service)| *service)
                 .collect();
             html! { tr {
                 td { b { (volume.name) } }

@@ -8,7 +8,7 @@ use types::Task;
 use types::host_check::Finding;
 
 use super::{charts, machine, states};
-use crate::parts::{Tone, badge, command, link, node_link, prose, section};
+use crate::parts::{Tone, badge, command, link, node_link, prose_with, section};
 use crate::snapshot::NodeView;
 use crate::view::View;
 
@@ -16,7 +16,10 @@ const FINDINGS_MAX: usize = 20;
 const CARDS_MAX: usize = 300;
 const TILES_MAX: usize = 100;
 
-/// More tiles on a node have no names.
+/// The subcommands of `swarmctl` that concern the swarm rather than one machine.
+const SWARM_OBJECTS: [&str; 7] = ["service", "node", "stack", "job", "route", "secret", "config"];
+
+/// On a node with more tasks than this, the tiles have no names.
 const NAMED_TILES_MAX: usize = 24;
 
 pub(super) fn page(view: &View<'_>) -> Markup {
@@ -25,7 +28,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         return html! {
             header { h1 { "This machine" } }
             (findings(view, |_| true))
-            (charts::all(view, false))
+            (charts::without_requests(view))
             (section("Containers", machine::containers(view)))
             .empty {
                 @if swarm.own_node.is_some() {
@@ -42,6 +45,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         tasks.entry(task.node_id).or_default().push(task);
     }
     let mut nodes = swarm.nodes_by_name();
+    // A large swarm may not show all cards, so the nodes that are not ready come first.
     nodes.sort_by_key(|node| view.is_large() && node.is_ready());
     html! {
         header {
@@ -74,14 +78,14 @@ fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Findin
     view.swarm
         .findings
         .iter()
-        .chain(view.examination.into_iter().flat_map(|examination| &examination.1).flatten())
+        .chain(view.examination.into_iter().flat_map(|(_, findings)| findings).flatten())
 }
 
 /// The problems of the objects with the selected names, errors first.
 pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Markup {
-    let mut found: Vec<_> = all_findings(view).filter(|finding| selects(&finding.0)).collect();
+    let mut found: Vec<_> = all_findings(view).filter(|(name, _)| selects(name)).collect();
     found.sort_by_key(|(_, finding)| (!finding.is_error, &finding.check, &finding.problem));
-    let groups: Vec<_> = found.chunk_by(|a, b| a.1 == b.1).collect();
+    let groups: Vec<_> = found.chunk_by(|(_, a), (_, b)| a == b).collect();
     html! {
         section aria-label="Problems" {
             @for group in groups.iter().take(FINDINGS_MAX) {
@@ -93,7 +97,7 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
                             @for (index, (name, _)) in group.iter().enumerate() { @if index > 0 { ", " } (subject(view, name)) }
                             ": " (finding.problem)
                         }
-                        p.note.sentence { (prose(&remedy(view, finding))) }
+                        p.note.sentence { (remedy(view, finding)) }
                     }
                 }
             }
@@ -102,11 +106,14 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
     }
 }
 
-/// Commands for objects of the swarm get the context. Others can be meant for another machine.
-fn remedy(view: &View<'_>, finding: &Finding) -> String {
-    let objects = ["service", "node", "stack", "job", "route", "secret", "config"];
-    objects.iter().fold(finding.remedy.clone(), |text, object| {
-        text.replace(&format!("`swarmctl {object} "), &format!("`{} {object} ", view.swarm.program))
+/// The remedy of a problem. Its commands for objects of the swarm start like all commands on the page,
+/// so that they reach the same daemon. Its other commands can be meant for another machine.
+fn remedy(view: &View<'_>, finding: &Finding) -> Markup {
+    prose_with(&finding.remedy, |command| match command.splitn(3, ' ').collect::<Vec<_>>()[..] {
+        ["swarmctl", object, rest] if SWARM_OBJECTS.contains(&object) => {
+            format!("{} {object} {rest}", view.swarm.program)
+        }
+        _ => command.to_owned(),
     })
 }
 
@@ -179,13 +186,14 @@ fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
     }
 }
 
-/// The keyboard reaches tasks through the page of their node.
+/// One tile for each task. The tab key skips them, because the page of the node lists the same tasks.
 fn tiles(view: &View<'_>, tasks: &[&Task]) -> Markup {
     let has_names = !view.is_large() && tasks.len() <= NAMED_TILES_MAX;
     html! {
         .tiles {
             @for task in tasks.iter().take(TILES_MAX) {
-                @let ((tone, state), name) = (states::task(view.swarm, task), states::task_name(task));
+                @let (tone, state) = states::task(view.swarm, task);
+                @let name = states::task_name(task);
                 a.(tone) href={ "services/" (task.service_name) } title={ (name) ": " (state) } tabindex="-1" {
                     @if has_names { (name) @if tone != Tone::Good { " " (state) } }
                 }

@@ -24,7 +24,7 @@ pub(super) fn task(swarm: &Snapshot, task: &Task) -> (Tone, String) {
     (tone, task.status.state.to_string())
 }
 
-/// Without the ID of the node, which names a task of a global service.
+/// The name of a task. For a global service, it omits the ID of the node.
 pub(super) fn task_name(task: &Task) -> String {
     if task.slot == 0 { task.service_name.clone() } else { task.name() }
 }
@@ -73,7 +73,7 @@ pub(super) fn service(view: &ServiceView) -> Markup {
     }
 }
 
-/// `None` unless an update has not ended.
+/// The state of an unfinished update. `None` without one.
 pub(super) fn update(view: &ServiceView) -> Option<Markup> {
     Some(match view.service.update_status.as_ref()?.state {
         UpdateState::Completed | UpdateState::RollbackCompleted => return None,

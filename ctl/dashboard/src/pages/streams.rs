@@ -40,7 +40,7 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
 }
 
 fn without_colors(line: &str) -> String {
-    // Afterwards, each escape character starts a color.
+    // This makes all other escape sequences visible, so each remaining one is a color up to its `m`.
     let line = types::escape::colored_line(line);
     let mut parts = line.split('\x1b');
     parts.next().into_iter().chain(parts.filter_map(|part| Some(part.split_once('m')?.1))).collect()
@@ -58,7 +58,7 @@ pub(super) fn events(view: &View<'_>) -> Option<Markup> {
             td { b.clipped { (event.action) } }
             td { span.clipped title=(event.id) { (short(event.attributes.get("name").unwrap_or(&event.id))) } }
             td.wide.list {
-                @for (key, value) in event.attributes.iter().filter(|attribute| is_detail(attribute.0)) {
+                @for (key, value) in event.attributes.iter().filter(|(key, _)| is_detail(key)) {
                     span { span.note { (key) " " } (short(value)) }
                 }
             }

@@ -18,13 +18,13 @@ pub(crate) struct Attachment {
     /// Key in the top-level `networks`.
     pub(crate) network: String,
     pub(crate) aliases: Vec<String>,
-    /// Another alias in a stack; can be empty.
+    /// The `container_name` of the service, which is another alias in a stack. Can be empty.
     pub(crate) container_name: String,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) link_local_ips: Vec<IpAddr>,
     pub(crate) mac_address: String,
     pub(crate) driver_options: Labels,
-    /// The network with the highest one has the default route of a local container.
+    /// The network with the highest priority has the default route of a local container.
     pub(crate) priority: i64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachmen
             entries.map(|(name, item)| attachment(name, &item)).collect()
         }
         Some(item) => {
-            let items = item.items(false);
+            let items = item.items();
             let names = items.iter().filter_map(Item::text);
             let named =
                 names.map(|name| Attachment { network: name.to_owned(), ..Attachment::default() });
@@ -88,7 +88,7 @@ pub(crate) struct ContentUse {
 
 /// The entries of `secrets` or `configs`.
 pub(crate) fn contents(fields: &mut Fields, key: &'static str) -> Vec<ContentUse> {
-    let items = fields.get(key).map_or_else(Vec::new, |item| item.items(false));
+    let items = fields.get(key).map_or_else(Vec::new, |item| item.items());
     items.iter().filter_map(content).collect()
 }
 

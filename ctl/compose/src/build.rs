@@ -14,10 +14,10 @@ const LISTS: [(&str, &str); 6] = [
     ("entitlements", "allow"),
     ("no_cache_filter", "no-cache-filter"),
 ];
-/// The same for texts.
+/// Keys whose text is the value of such a flag.
 const TEXTS: [(&str, &str); 3] =
     [("target", "target"), ("network", "network"), ("shm_size", "shm-size")];
-/// The same for switches.
+/// Keys that add a flag if they are true.
 const SWITCHES: [(&str, &str); 3] =
     [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")];
 
@@ -85,7 +85,7 @@ fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<Strin
         for (name, value) in item.pairs() {
             match (key, value) {
                 ("args", value) => {
-                    // Without a value, it has that of the user.
+                    // An argument without a value takes the user's variable of the same name.
                     if let Some(value) = value.or_else(|| item.context.variable(&name)) {
                         add("build-arg", format!("{name}={value}"));
                     }
@@ -118,7 +118,7 @@ fn is_url(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@")
 }
 
-/// A URL, or the absolute path for one in a file.
+/// Returns a URL unchanged, and makes a path absolute.
 fn place(item: &Item, text: &str) -> String {
     if is_url(text) {
         text.to_owned()

@@ -68,11 +68,11 @@ fn command(fields: &mut Fields, key: &'static str) -> Option<Vec<String>> {
     if item.node.text().is_some() {
         return item.parse(syntax::words::words);
     }
-    let items = item.items(false);
+    let items = item.items();
     Some(items.iter().filter_map(Item::text).map(str::to_owned).collect())
 }
 
-/// An empty entrypoint removes that of the image, which is an empty program in a spec.
+/// An empty entrypoint removes that of the image. A spec expresses this with one empty word.
 fn entrypoint(fields: &mut Fields) -> Vec<String> {
     match command(fields, "entrypoint") {
         Some(words) if words.is_empty() => vec![String::new()],
@@ -85,7 +85,7 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
     let test = fields.get("test").map(|item| match item.node.text() {
         Some(text) => vec!["CMD-SHELL".to_owned(), text.to_owned()],
         None => {
-            let items = item.items(false);
+            let items = item.items();
             let words: Vec<String> =
                 items.iter().filter_map(Item::text).map(str::to_owned).collect();
             let kind = words.first().map(String::as_str);
@@ -95,7 +95,7 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
             words
         }
     });
-    // A later file disables the test of an earlier one.
+    // With `disable`, a later file turns off the test of an earlier one, so it wins over `test`.
     let is_disabled = fields.flag("disable").unwrap_or_default();
     let check = Healthcheck {
         test: if is_disabled { vec!["NONE".to_owned()] } else { test.unwrap_or_default() },
@@ -131,7 +131,7 @@ fn devices(fields: &mut Fields) -> Vec<Device> {
     };
     match item.node.text() {
         Some(_) => devices.extend(item.parse(syntax::device::gpus).unwrap_or_default()),
-        None => devices.extend(item.items(false).iter().flat_map(gpus)),
+        None => devices.extend(item.items().iter().flat_map(gpus)),
     }
     devices
 }
@@ -196,12 +196,12 @@ fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
         return vec![];
     };
     if item.node.map().is_none() {
-        let items = item.items(false);
+        let items = item.items();
         return items.iter().filter_map(|item| item.parse(syntax::host::host)).collect();
     }
     let entries = item.entries().into_iter();
     let hosts = entries.flat_map(|(name, item)| {
-        let addresses = item.items(true);
+        let addresses = item.items_or_text();
         let hosts = addresses.iter().filter_map(|item| {
             item.parse(|address| syntax::host::host(&format!("{name}={address}")))
         });

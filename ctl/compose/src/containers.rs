@@ -89,7 +89,7 @@ impl Project {
         let mounts = || services().flat_map(|service| &service.spec.task.container.mounts);
         let is_used = |key: &str| mounts().any(|mount| mount.source == key);
         let name = |volume: &Object<Volume>| self.name_in(&self.volumes, &volume.key);
-        // Two keys can have the same name.
+        // Two keys can name the same volume. It must exist if either of them is external.
         let external: Vec<String> =
             self.volumes.iter().filter(|volume| volume.spec.is_none()).map(name).collect();
         let used = self.volumes.iter().filter(|volume| is_used(&volume.key));
@@ -143,8 +143,8 @@ impl Project {
         Container { name, spec, files }
     }
 
-    /// Adds the labels with which Docker Compose continues the project. They are no settings of the container:
-    /// it stays if they change.
+    /// Adds the labels with which Docker Compose continues the project. They are not settings, so a
+    /// container is not replaced if they change.
     pub fn add_origin(&self, service: &Service, container: &mut Container) {
         let files = self.files.iter().map(|path| path.to_string_lossy());
         let dependencies = service.dependencies().iter().map(|dependency| {
@@ -232,7 +232,7 @@ impl Project {
                 mac_address: attachment.mac_address.clone(),
                 link_local_ips: attachment.link_local_ips.clone(),
                 driver_options: attachment.driver_options.clone(),
-                // The order of the networks expresses it.
+                // The priority is already expressed by the order of the networks.
                 gateway_priority: 0,
             }
         });

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+
 use types::text_file::decode;
 
 use crate::dotenv;
@@ -31,6 +32,7 @@ pub(crate) struct Context<'a> {
     /// The value of a key without one, where a map is expected.
     pub(crate) no_keys: Map,
     source: &'a dyn Source,
+    /// The number of files with text that were read.
     files: std::cell::Cell<usize>,
 }
 

@@ -31,7 +31,9 @@ pub(crate) fn deploy(
             spec.endpoint.mode = EndpointMode::Dnsrr;
         }
         let update = deploy.get("update_config");
-        if let (Some(update), true) = (&update, spec.mode.is_job()) {
+        if let Some(update) = &update
+            && spec.mode.is_job()
+        {
             update.error("a job has no updates: every change starts it again");
         }
         spec.update_config = update.and_then(|item| update_config(&item)).unwrap_or_default();
@@ -54,7 +56,7 @@ pub(crate) fn deploy(
     }
     limits::of_container(fields, &mut task.resources);
     let platform = fields.get("platform");
-    // An unset variable leaves an empty text.
+    // An empty platform is ignored, because it usually comes from a variable that is not set.
     if let Some(item) = platform.filter(|item| item.node.text() != Some("")) {
         select_platform(&item, &mut task.placement);
     }
@@ -119,8 +121,7 @@ fn update_config(item: &Item) -> Option<UpdateConfig> {
 }
 
 fn ratio(text: &str) -> Result<f32, &'static str> {
-    let ratio = text.parse::<f32>().ok();
-    let ratio = ratio.filter(|ratio| (0.0..=1.0).contains(ratio));
+    let ratio = text.parse::<f32>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
     ratio.ok_or("it must be a number from 0 to 1")
 }
 

@@ -26,7 +26,7 @@ enum Form {
     Named(&'static Form),
     /// Known keys in this order, without those that are false, zero or empty.
     Object(&'static [(&'static str, Form)]),
-    /// A key that remains with such a value.
+    /// A key of an object that remains even if it is false, zero or empty.
     Kept(&'static Form),
     /// A key that appears even if the files lack it.
     Always(&'static Form),
@@ -226,7 +226,7 @@ impl Project {
             volume["source"] = json!(mount.source);
         }
         let mut text = SERVICE.convert(&tree)?.to_string();
-        // Go escapes what has a meaning in HTML and JavaScript.
+        // Go escapes the characters that have a meaning in HTML and JavaScript.
         for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
             text = text.replace(special, &format!("\\u{:04x}", u32::from(special)));
         }

@@ -26,7 +26,7 @@ pub(crate) fn environment(fields: &mut Fields) -> Vec<String> {
     }
     let variables = variables.into_iter().map(|(name, value)| match value {
         Some(value) => format!("{name}={value}"),
-        // Removes the variable of the image.
+        // In a spec, a name without a value removes that variable of the image.
         None => name,
     });
     variables.collect()
@@ -102,8 +102,9 @@ pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
         let file = context.resolve(&item.node.position.file, path);
         match context.read_variables(&file, |text| raw(text, &|_| Some(String::new()))) {
             Ok(pairs) => {
-                let pairs = pairs.into_iter();
-                labels.extend(pairs.map(|(name, value)| (name, value.unwrap_or_default())));
+                labels.extend(
+                    pairs.into_iter().map(|(name, value)| (name, value.unwrap_or_default())),
+                );
             }
             Err(problem) => item.error(format_args!("{}: {problem}", file.display())),
         }

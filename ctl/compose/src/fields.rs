@@ -14,7 +14,7 @@ use crate::node::{Map, Node, Value};
 /// Maximum length of a value in a message.
 const SHOWN_BYTES_MAX: usize = 100;
 
-/// Least similarity of a key to the one that it is taken for.
+/// Least similarity at which a known key is proposed for an unknown one.
 const SIMILARITY_MIN: f64 = 0.8;
 
 /// A value with the keys that lead to it.
@@ -78,7 +78,7 @@ impl<'a> Item<'a> {
         result.map_err(report).ok()
     }
 
-    /// A text with a value that is stored as text.
+    /// Checks that the text is a valid `T`, for values that a spec stores as text.
     pub(crate) fn valid<T: Parsed<Err: Display>>(&self) -> Option<Text<T>> {
         let text = Text::<T>::from(self.text()?);
         match text.value() {
@@ -94,19 +94,22 @@ impl<'a> Item<'a> {
         self.parse(flag)
     }
 
-    /// The items of a list. A single text is a list with one item if `is_text_valid`.
-    pub(crate) fn items(&self, is_text_valid: bool) -> Vec<Item<'a>> {
+    /// The items of a list.
+    pub(crate) fn items(&self) -> Vec<Item<'a>> {
         match &self.node.value {
             Value::List(items) => {
-                let items = items.iter().enumerate();
-                items.map(|(index, node)| self.child(index, node)).collect()
+                items.iter().enumerate().map(|(index, node)| self.child(index, node)).collect()
             }
-            Value::Text(_) if is_text_valid => vec![self.clone()],
             Value::Null | Value::Text(_) | Value::Map(_) => {
                 self.error("it must be a list");
                 vec![]
             }
         }
+    }
+
+    /// The items of a list. A single text counts as a list with one item.
+    pub(crate) fn items_or_text(&self) -> Vec<Item<'a>> {
+        if self.node.text().is_some() { vec![self.clone()] } else { self.items() }
     }
 
     /// The values of a map with their keys.
@@ -115,8 +118,7 @@ impl<'a> Item<'a> {
             self.error("it must be a map with keys and values");
             return vec![];
         };
-        let entries = map.iter();
-        entries.map(|(key, node)| (key.as_str(), self.child(key, node))).collect()
+        map.iter().map(|(key, node)| (key.as_str(), self.child(key, node))).collect()
     }
 
     /// The values of a map whose keys are known. A key without a value has an empty map.
@@ -135,7 +137,7 @@ impl<'a> Item<'a> {
     /// Key-value pairs as a map or as a list of `KEY=VALUE`. `None` for keys without a value.
     pub(crate) fn pairs(&self) -> Vec<(String, Option<String>)> {
         if let Value::List(_) = self.node.value {
-            let items = self.items(false);
+            let items = self.items();
             let texts = items.iter().filter_map(Item::text);
             return texts.map(split).collect();
         }
@@ -173,7 +175,7 @@ fn shown(text: &str) -> String {
     }
 }
 
-/// A map whose keys are known: those that were accessed.
+/// A map that remembers which keys were accessed. [`Fields::finish`] reports all others as unknown.
 pub(crate) struct Fields<'a> {
     pub(crate) item: Item<'a>,
     map: &'a Map,
@@ -191,7 +193,7 @@ impl<'a> Fields<'a> {
         (!matches!(node.value, Value::Null)).then_some(item)
     }
 
-    /// The value of a key, unless it asks for nothing.
+    /// The value of a key, unless it is empty or disables the feature.
     pub(crate) fn requested(&mut self, key: &'static str) -> Option<Item<'a>> {
         self.get(key).filter(|item| match &item.node.value {
             Value::Null => false,
@@ -201,20 +203,20 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The value of a key, unless it asks for nothing or for the `usual` behavior.
+    /// Like [`Self::requested`], but also without the `usual` values, which select what happens anyway.
     fn unusual(&mut self, key: &'static str, usual: &[&str]) -> Option<Item<'a>> {
         let item = self.requested(key);
         item.filter(|item| item.node.text().is_none_or(|text| !usual.contains(&text)))
     }
 
-    /// Reports a key without effect, unless its value asks for nothing.
+    /// Reports a key without effect as an error, if its value would change something.
     pub(crate) fn unsupported(&mut self, key: &'static str, usual: &[&str], instead: &str) {
         if let Some(item) = self.unusual(key, usual) {
             item.unsupported(instead);
         }
     }
 
-    /// The same as a warning, for a key with which Docker runs the file.
+    /// Like [`Self::unsupported`], but only warns, because Docker runs files with this key.
     pub(crate) fn ignored(&mut self, key: &'static str, usual: &[&str], instead: &str) {
         if let Some(item) = self.unusual(key, usual) {
             item.ignored(format_args!("it has no effect: {instead}"));
@@ -278,7 +280,7 @@ impl<'a> Fields<'a> {
 
     /// The items of a list, or a single text.
     pub(crate) fn items(&mut self, key: &'static str) -> Vec<Item<'a>> {
-        self.get(key).map_or_else(Vec::new, |item| item.items(true))
+        self.get(key).map_or_else(Vec::new, |item| item.items_or_text())
     }
 
     pub(crate) fn texts(&mut self, key: &'static str) -> Vec<String> {

@@ -121,7 +121,7 @@ fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
             continue;
         };
         let mut later = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
-        // Its settings are for the machine of a developer.
+        // Stacks skip the override file, whose settings are for the machine of a developer.
         let is_local = input.dialect == Dialect::Compose;
         let later = later.find(|path| is_local && context.has_file(path));
         return Some([found].into_iter().chain(later).collect());
@@ -150,7 +150,7 @@ pub(crate) fn parse(
     let mut nodes = vec![];
     let mut is_complete = true;
     for path in paths {
-        // As short as the user would write it.
+        // Messages name the file relative to the working directory, as the user would write it.
         let name = path.strip_prefix(working).unwrap_or(path).display().to_string();
         let text = match context.read_text(path) {
             Ok(text) => text,
@@ -284,7 +284,8 @@ fn replace(
     }
 }
 
-/// Adds the objects of the files in `include`. The document changes them, and an earlier file a later one.
+/// Adds the objects of the files in `include`. For objects with the same name, the document takes
+/// precedence over included files, and an earlier included file over a later one.
 fn include(
     context: &Context,
     variables: &Variables,
@@ -298,13 +299,13 @@ fn include(
         return Some(());
     };
     let item = Item { node: &list, path: "include".to_owned(), context };
-    for item in item.items(true) {
+    for item in item.items_or_text() {
         let included = included(&item, variables, trail)?;
         let Value::Map(sections) = included.value else {
             continue;
         };
         for (section, node) in sections {
-            // The name belongs to the included application.
+            // Values such as `name` are not sections, and only concern the included application.
             let Value::Map(objects) = node.value else {
                 continue;
             };

@@ -14,7 +14,8 @@ pub(crate) fn interpolate(
 ) -> Result<String, String> {
     let mut template =
         Template { rest: text, value, missing, output: String::with_capacity(text.len()) };
-    template.expand(true, 0)?;
+    let is_used = true;
+    template.expand(is_used, 0)?;
     Ok(template.output)
 }
 
@@ -127,7 +128,7 @@ impl<'t> Template<'t> {
         if value.is_none() {
             (self.missing)(name);
         }
-        self.push(&value.unwrap_or_default(), true)
+        self.push(&value.unwrap_or_default(), is_used)
     }
 
     fn push(&mut self, text: &str, is_used: bool) -> Result<(), String> {

@@ -117,7 +117,7 @@ fn of_block_devices(mut block_io: Fields, resources: &mut ResourceRequirements) 
     block_io.finish();
 }
 
-/// Sets a value for which there are two keys.
+/// Sets a value from `key`, and reports a conflict with the `other` key in `deploy.resources`.
 fn same<T: Copy + Default + PartialEq + Display>(
     fields: &Fields,
     key: &str,
@@ -134,7 +134,7 @@ fn same<T: Copy + Default + PartialEq + Display>(
     *value = given;
 }
 
-/// Swap in addition to the memory. The key also includes the memory.
+/// Converts `memswap_limit`, the sum of memory and swap, to the swap alone.
 fn swap(item: &Item, memory_bytes: u64) -> Option<i64> {
     if item.node.text() == Some("-1") {
         return Some(-1);

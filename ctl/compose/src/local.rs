@@ -30,7 +30,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Whether it has the networks of the project.
+    /// Whether the container is on the networks of the project.
     pub(crate) fn has_networks(&self) -> bool {
         let mode = &self.spec.network_mode;
         let is_default = matches!(mode, NetworkMode::Named(name) if name == "default");
@@ -72,7 +72,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         restart,
         privileged: fields.flag("privileged").unwrap_or_default(),
         pid_mode,
-        // The default has no text, so that naming it does not replace the container.
+        // `private` is the default. It is stored as unset, so that adding it replaces no container.
         ipc_mode: match ipc_mode {
             IpcMode::Private => IpcMode::Unset,
             mode => mode,
@@ -85,10 +85,12 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         cgroup_parent: fields.text("cgroup_parent"),
         storage_bytes: storage_bytes(fields),
         annotations: fields.labels("annotations"),
-        system_paths: (fields.texts("security_opt").iter())
+        system_paths: fields
+            .texts("security_opt")
+            .iter()
             .any(|option| option == UNCONFINED_PATHS)
             .then(SystemPaths::default),
-        cpu_period_us: (fields.number("cpu_period")).filter(|period| CPU_PERIODS.contains(period)),
+        cpu_period_us: fields.number("cpu_period").filter(|period| CPU_PERIODS.contains(period)),
         // Compose files have no keys for these.
         shell: vec![],
         console_size: None,
@@ -107,8 +109,8 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     }
 }
 
-/// The settings that a stack has. `unsupported` reports the others, and other network modes, with which
-/// the service is on its networks.
+/// Of these settings, a stack only supports three network modes. With any other mode, the service is
+/// on its networks. The module `unsupported` reports all settings without effect.
 fn of_stack(network_mode: NetworkMode) -> Local {
     let mut local = Local::default();
     if matches!(network_mode, NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None) {

@@ -1,4 +1,15 @@
 //! Merges a file into the earlier ones.
+//!
+//! Maps are merged by key, and a later text replaces an earlier one. For lists, the [`Rule`] of the
+//! key decides which items are the same. For example, volumes are identified by their target:
+//!
+//! ```text
+//! earlier    volumes: [data:/db, logs:/log]
+//! later      volumes: [test:/db]
+//! merged     volumes: [test:/db, logs:/log]
+//! ```
+//!
+//! The tag `!override` replaces an earlier value completely, and `!reset` removes it.
 
 use indexmap::map::Entry;
 
@@ -40,8 +51,7 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
         }
         (_, later) => later,
     };
-    let tag = Tag::Merge;
-    without_tags(Node { position, tag, value })
+    without_tags(Node { position, tag: Tag::Merge, value })
 }
 
 fn with_context(node: Node) -> Node {
@@ -88,7 +98,7 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["environment" | "labels" | "sysctls" | "annotations"] | ["deploy", "labels"] => {
                 Rule::Pairs
             }
-            // A variable without a value has that of the user.
+            // A later entry without a value also replaces the earlier one: it selects the user's value.
             ["environment" | "labels" | "sysctls" | "annotations", _] => Rule::Replace,
             ["build"] => Rule::Build,
             ["build", "args" | "labels" | "additional_contexts" | "ssh"] => Rule::Pairs,
@@ -243,7 +253,7 @@ fn host_list(node: Node) -> Node {
     Node::new(&position, Value::List(hosts))
 }
 
-/// Removes what the tags of a file remove from it.
+/// Removes the values with the tag `!reset`, and the tags of all others.
 fn without_tags(mut node: Node) -> Node {
     node.tag = Tag::Merge;
     match &mut node.value {

@@ -8,7 +8,7 @@ use crate::source::Dialect;
 
 /// All mounts of a service. The source of a volume is its key in the top-level `volumes`.
 pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
-    let volumes = fields.get("volumes").map_or_else(Vec::new, |item| item.items(false));
+    let volumes = fields.get("volumes").map_or_else(Vec::new, |item| item.items());
     let mut mounts: Vec<Mount> = volumes.iter().filter_map(mount).collect();
     let tmpfs = fields.items("tmpfs");
     mounts.extend(tmpfs.iter().filter_map(tmpfs_mount));
@@ -63,7 +63,7 @@ fn short(item: &Item) -> Option<Mount> {
     Some(Mount { source: path(item, source), ..mount })
 }
 
-/// Docker runs a file with options that it does not know.
+/// Removes unknown options with a warning, because Docker ignores them too.
 fn without_unknown_options(item: &Item, text: &str) -> String {
     let [source, target, options] = text.split(':').collect::<Vec<_>>()[..] else {
         return text.to_owned();
@@ -118,7 +118,7 @@ fn long(item: &Item) -> Option<Mount> {
         MountKind::Bind => path(item, &source),
         MountKind::Volume | MountKind::Tmpfs | MountKind::Image => source,
     };
-    // Only has an effect on macOS.
+    // This key is accepted and ignored, because it only has an effect on macOS.
     fields.text("consistency");
     options(&mut fields, &mut mount);
     fields.finish();

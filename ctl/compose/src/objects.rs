@@ -184,20 +184,19 @@ pub(crate) fn secret(fields: &mut Fields) -> Content {
     {
         item.unsupported("only services of a swarm get secrets from drivers: use \"file\"");
     }
-    let mut content = content(fields, SECRET_BYTES_MAX, !driver.name.is_empty());
-    content.spec.driver = Some(driver).filter(|driver| !driver.name.is_empty());
-    content
+    content(fields, SECRET_BYTES_MAX, Some(driver).filter(|driver| !driver.name.is_empty()))
 }
 
 pub(crate) fn config(fields: &mut Fields) -> Content {
-    content(fields, CONFIG_BYTES_MAX, false)
+    content(fields, CONFIG_BYTES_MAX, None)
 }
 
-/// The content of a secret or config, from a file, a variable or the value of a key.
-fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
+/// The content of a secret or config, from a file, a variable or the value of a key. With a `driver`,
+/// it has none of them.
+fn content(fields: &mut Fields, bytes_max: usize, driver: Option<Driver>) -> Content {
     let sources = ["file", "environment", "content"].map(|key| fields.get(key));
     let count = sources.iter().flatten().count();
-    if count != usize::from(!has_driver) {
+    if count != usize::from(driver.is_none()) {
         let message =
             "exactly one of \"file\", \"environment\", \"content\" and \"external\" is required";
         fields.item.error(message);
@@ -205,10 +204,9 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
     let context = fields.item.context;
     let is_local = context.input.dialect == Dialect::Compose;
     let [file, variable, inline] = &sources;
-    let path = file.as_ref().and_then(|item| {
-        let path = context.resolve(&item.node.position.file, item.text()?);
-        Some(path)
-    });
+    let path = file
+        .as_ref()
+        .and_then(|item| Some(context.resolve(&item.node.position.file, item.text()?)));
     let from_file = || {
         let item = file.as_ref()?;
         let path = path.as_ref()?;
@@ -235,7 +233,7 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
     } else {
         from_file().or_else(from_variable).or_else(from_inline)
     };
-    // Managers store no empty ones.
+    // Managers reject empty secrets and configs.
     if !is_local && data.as_ref().is_some_and(Vec::is_empty) {
         fields.item.error("the content is empty");
     }
@@ -244,6 +242,7 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
         spec: ContentSpec {
             labels: fields.labels("labels"),
             templated: template.is_some(),
+            driver,
             ..ContentSpec::default()
         },
         data: data.map(SecretBytes::new),

@@ -17,7 +17,7 @@ impl Project {
     /// If one of them cannot be built, or they need each other.
     pub fn build_bases<'a>(&'a self, service: &'a Service) -> Result<Vec<&'a Service>, String> {
         let mut order: Vec<&Service> = Vec::new();
-        // Each of these waits for the next one.
+        // Each service in the trail needs the image of the next one.
         let mut trail = vec![service];
         while let Some(&current) = trail.last() {
             let mut needed =
@@ -157,15 +157,20 @@ impl Service {
 /// ignores all.
 pub(crate) fn check(context: &Context, project: &mut Project) {
     let is_stack = context.input.dialect == Dialect::Stack;
-    let report = |service: &Service, name: &str, message: String, is_dropped: bool| {
-        let path = ["services", &service.name, "depends_on", name];
-        let origin = origin::locate(&project.tree, &path, Some(name));
-        let problems = &context.problems;
-        if is_dropped {
+    let locate = |service: &Service, name: &str| {
+        origin::locate(&project.tree, &["services", &service.name, "depends_on", name], Some(name))
+    };
+    let reject = |service: &Service, name: &str, message: String| {
+        let origin = locate(service, name);
+        context.problems.error(&origin.position, &origin.path, message);
+    };
+    let reject_unless_stack = |service: &Service, name: &str, message: String| {
+        if is_stack {
+            let origin = locate(service, name);
             let message = format!("it has no effect: {message}");
-            problems.warning(&origin.position, &origin.path, message);
+            context.problems.warning(&origin.position, &origin.path, message);
         } else {
-            problems.error(&origin.position, &origin.path, message);
+            reject(service, name, message);
         }
     };
     let services = &project.services;
@@ -179,17 +184,17 @@ pub(crate) fn check(context: &Context, project: &mut Project) {
                     let is_disabled = check.is_some_and(|check| check.test == ["NONE"]);
                     if dependency.condition == DependencyCondition::Healthy && is_disabled {
                         let problem = "has no health check: use service_started";
-                        report(service, name, format!("service {name:?} {problem}"), false);
+                        reject(service, name, format!("service {name:?} {problem}"));
                     }
                 }
                 None if !dependency.required => {}
                 None if project.has_service(name) => {
                     let problem = "belongs to a profile that is not enabled: use --profile";
-                    report(service, name, format!("service {name:?} {problem}"), false);
+                    reject(service, name, format!("service {name:?} {problem}"));
                 }
                 None => {
                     let message = format!("service {name:?} does not exist");
-                    report(service, name, message, is_stack);
+                    reject_unless_stack(service, name, message);
                     absent.insert(name.clone());
                 }
             }
@@ -202,7 +207,7 @@ pub(crate) fn check(context: &Context, project: &mut Project) {
             let names: Vec<&str> = circular.keys().copied().collect();
             message += &format!(", so none waits for {}", names.join(", "));
         }
-        report(service, trail[1], message, is_stack);
+        reject_unless_stack(service, trail[1], message);
     }
     let circular: BTreeSet<String> = circular.into_keys().map(str::to_owned).collect();
     for service in &mut project.services {

@@ -26,7 +26,7 @@ pub(crate) fn of_node(fields: &mut Fields) -> (Vec<PublishedPort>, Vec<PortRange
 }
 
 fn entries(fields: &mut Fields, mode: PublishMode) -> Vec<Vec<PublishedPort>> {
-    let items = fields.get("ports").map_or_else(Vec::new, |item| item.items(false));
+    let items = fields.get("ports").map_or_else(Vec::new, |item| item.items());
     items.iter().map(|item| ports(item, mode)).collect()
 }
 
@@ -47,10 +47,11 @@ fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
         Some(_) => PublishMode::Ingress,
         None => mode,
     };
-    // A hint for other programs.
+    // This key is accepted and ignored, because it is only a hint for other programs.
     fields.text("app_protocol");
     let text = short(item.node);
     fields.required("target");
+    // `short` has read these keys, and this marks them as known.
     for key in ["published", "protocol"] {
         fields.text(key);
     }
@@ -77,7 +78,7 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
     else {
         return vec![node];
     };
-    // A container only has one of these ports.
+    // A local container publishes only one port of such a range, so the range stays whole.
     if dialect == Dialect::Compose && PortRange::of(&ports).is_some() {
         return vec![node];
     }
@@ -87,9 +88,7 @@ pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
             0 => String::new(),
             number => number.to_string(),
         };
-        let target = port.target_port;
-        let protocol = port.protocol;
-        format!("{address}{published}:{target}/{protocol}")
+        format!("{address}{published}:{}/{}", port.target_port, port.protocol)
     };
     let texts = ports.into_iter().map(text);
     texts.map(|text| Node::new(&node.position, Value::Text(text))).collect()

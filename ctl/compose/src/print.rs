@@ -8,24 +8,32 @@ const TEXTS: &[&str] = &["environment", "labels", "driver_opts", "options", "sys
 /// Words that mean something else without quotes.
 const WORDS: &[&str] = &["yes", "no", "on", "off", "y", "n", "null", "~", "true", "false"];
 
+/// How a value that looks like a number or boolean is meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Meaning {
+    AsItLooks,
+    /// The value is a text, and needs quotes.
+    Text,
+}
+
 impl Project {
     /// The merged files in YAML, which can be read again. Variables are replaced, unless the input keeps
     /// them.
     pub fn to_yaml(&self) -> String {
         let mut text = String::new();
-        write(&mut text, &self.tree, 0, false);
+        write(&mut text, &self.tree, 0, Meaning::AsItLooks);
         let text = text.trim_start_matches('\n').to_owned() + "\n";
         if self.has_variables { text } else { text.replace('$', "$$") }
     }
 }
 
 /// Writes a value behind its key or the mark of a list item.
-fn write(text: &mut String, node: &Node, indent: usize, is_text: bool) {
+fn write(text: &mut String, node: &Node, indent: usize, meaning: Meaning) {
     match &node.value {
         Value::Null => {}
         Value::Text(value) => {
             text.push(' ');
-            text.push_str(&scalar(value, is_text));
+            text.push_str(&scalar(value, meaning));
         }
         Value::List(items) if items.is_empty() => text.push_str(" []"),
         Value::Map(map) if map.is_empty() => text.push_str(" {}"),
@@ -33,7 +41,7 @@ fn write(text: &mut String, node: &Node, indent: usize, is_text: bool) {
             for item in items {
                 line(text, indent);
                 text.push('-');
-                write(text, item, indent + 1, is_text);
+                write(text, item, indent + 1, meaning);
             }
         }
         Value::Map(map) => {
@@ -44,9 +52,10 @@ fn write(text: &mut String, node: &Node, indent: usize, is_text: bool) {
                 } else {
                     line(text, indent)
                 }
-                text.push_str(&scalar(key, true));
+                text.push_str(&scalar(key, Meaning::Text));
                 text.push(':');
-                write(text, value, indent + 1, is_text || TEXTS.contains(&key.as_str()));
+                let meaning = if TEXTS.contains(&key.as_str()) { Meaning::Text } else { meaning };
+                write(text, value, indent + 1, meaning);
             }
         }
     }
@@ -58,14 +67,14 @@ fn line(text: &mut String, indent: usize) {
 }
 
 /// A value that every YAML parser reads as the same text, number or boolean.
-fn scalar(value: &str, is_text: bool) -> String {
+fn scalar(value: &str, meaning: Meaning) -> String {
     let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
     let is_flag = matches!(value, "true" | "false");
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.-@=".contains(c);
     let is_word = value.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/' || c == '_')
         && value.chars().all(is_plain)
         && !WORDS.contains(&value.to_lowercase().as_str());
-    if is_word || !is_text && (is_number || is_flag) {
+    if is_word || (meaning == Meaning::AsItLooks && (is_number || is_flag)) {
         return value.to_owned();
     }
     let mut quoted = String::from('"');

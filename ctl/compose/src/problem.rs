@@ -101,7 +101,7 @@ impl Problems {
     }
 
     pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
-        let is_here = |known: &(Position, String)| known.0 == *position && known.1 == path;
+        let is_here = |(at, keys): &(Position, String)| at == position && keys == path;
         if !self.unknown.borrow().iter().any(is_here) {
             add(&self.errors, position, path, message);
         }
@@ -123,8 +123,7 @@ impl Problems {
     /// Whether the user ignores the key at a path.
     pub(crate) fn is_ignored(&self, path: &str) -> bool {
         let key = path.rsplit('.').next().unwrap_or(path);
-        let mut ignored = self.ignored.iter();
-        ignored.any(|name| name == key || name == path)
+        self.ignored.iter().any(|name| name == key || name == path)
     }
 
     /// Reports a key without effect, unless the user ignores it.

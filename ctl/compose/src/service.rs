@@ -20,7 +20,7 @@ pub struct Service {
     pub name: String,
     /// When its image is downloaded before it starts.
     pub pull: Pull,
-    /// `None` if its image exists.
+    /// `None` if the files do not describe how to build its image.
     pub build: Option<Build>,
     /// Whether the files name its image, so that a registry can have it.
     pub names_image: bool,
@@ -125,6 +125,7 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     if !is_stack && let Err(problem) = service.check_scale(service.scale()) {
         fields.item.error(problem);
     }
+    // The caller has evaluated the profiles. This marks the key as known.
     fields.texts("profiles");
     fields.finish();
     Some(service)
@@ -137,7 +138,7 @@ fn name_as_alias(fields: &mut Fields, networks: &mut [Attachment]) {
         return;
     };
     let Some(name) = item.text() else { return };
-    // Managers reject other aliases.
+    // Managers only accept aliases that consist of DNS labels.
     let is_label = |label: &str| {
         let is_outer = |c: char| c.is_ascii_alphanumeric();
         let is_valid = label.chars().all(|c| is_outer(c) || matches!(c, '-' | '_'));
@@ -195,7 +196,7 @@ fn depends_on(fields: &mut Fields) -> Vec<Dependency> {
         return vec![];
     };
     if item.node.map().is_none() {
-        let items = item.items(false);
+        let items = item.items();
         let names = items.iter().filter_map(Item::text);
         let started = |name: &str| Dependency { service: name.to_owned(), ..Dependency::default() };
         return names.map(started).collect();

@@ -100,6 +100,7 @@ impl Project {
         self.complete_volumes(container, |own| self.labels(own));
         let mut secrets = service.secrets.clone();
         secrets.sort_by_key(|secret| self.name_in(&self.secrets, &secret.source));
+        // Only the managers know the IDs and versions of secrets and configs.
         let secrets = secrets.into_iter().map(|secret| SecretReference {
             secret_id: SecretId::MIN,
             secret_name: self.name_in(&self.secrets, &secret.source),

@@ -60,13 +60,13 @@ const IGNORED_BY_DOCKER: [&str; 11] = [
     "userns_mode",
 ];
 
-/// Those that Docker's engine discards on Linux with cgroup version 2, also for `docker compose`.
+/// The keys that Docker's engine discards on Linux with cgroup version 2, also for `docker compose`.
 const DISCARDED: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_disable"];
 
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.
 const APPLIED: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
 
-/// The warning for such a key.
+/// The warning for a key that only has an effect here.
 pub(crate) const IS_APPLIED: &str = "it is applied, although \"docker stack deploy\" ignores it";
 
 /// Warns of the keys with which a stack runs differently than in Docker.

@@ -76,7 +76,7 @@ fn explain(text: &str, error: &ScanError) -> String {
     // The parser can notice a mistake in the line after it.
     let before = error.marker().line().saturating_sub(2);
     let mut lines = text.lines().skip(before).take(2);
-    if { lines.clone() }.any(|line| line.contains(|c: char| c.is_whitespace() && !c.is_ascii())) {
+    if lines.clone().any(|line| line.contains(|c: char| c.is_whitespace() && !c.is_ascii())) {
         return "replace the non-breaking space here or in the line before by a normal one"
             .to_owned();
     }
@@ -181,8 +181,7 @@ impl Builder<'_> {
                 let node = Node { position, tag, value };
                 let count = node.count();
                 self.budget.spend(count)?;
-                let height = 0;
-                self.complete(Complete { node, count, height }, anchor_id)
+                self.complete(Complete { node, count, height: 0 }, anchor_id)
             }
             Event::SequenceStart { anchor_id, tag, .. } => {
                 self.open(position, tag.as_deref(), anchor_id, Content::List(vec![]))
@@ -202,7 +201,7 @@ impl Builder<'_> {
                 target.node.position = self.position(span.start);
                 self.complete(target, 0)
             }
-            // The others have no values.
+            // The other events carry no values.
             _ => Ok(()),
         }
     }
@@ -266,7 +265,7 @@ impl Builder<'_> {
         }
     }
 
-    /// Adds a complete value to the map or list that contains it.
+    /// Adds a complete value to the map or list that contains it. `anchor` is 0 if it has none.
     fn complete(&mut self, mut value: Complete, anchor: usize) -> Result<(), String> {
         self.check_depth(value.height)?;
         if anchor != 0 {
